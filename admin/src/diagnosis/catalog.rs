@@ -2,9 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::CatalogView;
-use crate::operator::join_all;
-use crate::operator::{CatalogCopy, Server};
 use skylark_core::ordered::OrdMap;
 use skylark_core::wire::body::BrokerData;
 use skylark_core::wire::body::catalog::{Kind, Row};
@@ -12,7 +9,8 @@ use skylark_core::wire::body::catalog::{Kind, Row};
 use super::differences::{CHANGE_DELAY, servers_by_cluster};
 use super::survey::{Namesrv, ReplicaSet};
 use super::{Health, Problem, abbreviate};
-use crate::Invocation;
+use crate::operator::{CatalogCopy, Server, join_all};
+use crate::{CatalogView, Invocation};
 
 pub struct CatalogSurvey {
     pub view: CatalogView,

@@ -2,16 +2,14 @@
 
 use std::time::Duration;
 
-use crate::CommandError::Refused;
-use crate::operator::{Comparison, ObjectKind, Server};
 use skylark_core::ordered::OrdMap;
 use skylark_core::wire::codes::Code;
 
-use super::OVERRIDE_REMEDY;
 use super::survey::{Namesrv, ReplicaSet};
-use super::{Health, Problem, abbreviate};
-use crate::Invocation;
-use crate::pluralize;
+use super::{Health, OVERRIDE_REMEDY, Problem, abbreviate};
+use crate::CommandError::Refused;
+use crate::operator::{Comparison, ObjectKind, Server};
+use crate::{Invocation, pluralize};
 
 /// Time for a change that is in progress to reach every server.
 pub const CHANGE_DELAY: Duration = Duration::from_millis(500);

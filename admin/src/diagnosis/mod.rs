@@ -19,14 +19,13 @@ pub mod survey;
 #[cfg(test)]
 mod tests;
 
+use self::replication::RaftGroup;
+use self::servers::{check_broker, check_clusters, check_namesrvs};
+use self::survey::{Broker, Survey};
 pub use catalog::{OVERRIDE_REMEDY, describe_override};
 pub use group::{Cause, GroupDiagnosis};
 pub use probe::Failure;
 pub use problem::{Health, Problem};
-
-use self::replication::RaftGroup;
-use self::servers::{check_broker, check_clusters, check_namesrvs};
-use self::survey::{Broker, Survey};
 
 pub struct Diagnosis {
     pub health: Health,

@@ -6,12 +6,12 @@
 use std::fmt::Write as _;
 
 use serde_json::Value;
+use skylark_core::ordered::OrdSet;
 
 use super::Problem;
 use super::probe::Failure;
 use super::survey::{Broker, Details, Expected, ReplicaSet};
 use crate::pluralize;
-use skylark_core::ordered::OrdSet;
 
 /// The state of a Raft group, as its best-informed node reports it.
 pub struct RaftGroup {

@@ -1,7 +1,6 @@
 //! Selects the settings of a native server's file that the development server (`npx skylark-mq up`) can honor.
 
-use skylark_core::config::BrokerConfig;
-use skylark_core::config::SETTINGS;
+use skylark_core::config::{BrokerConfig, SETTINGS};
 use skylark_core::ordered::OrdMap;
 use skylark_core::settings::{Property, find};
 use skylark_core::text_encoding::{decode_text, escape_line};

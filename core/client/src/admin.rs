@@ -8,6 +8,19 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use skylark_core::record::{Record, RecordError, sys_flag};
+use skylark_core::sorted::{self, Map};
+use skylark_core::time::{Now, Unix};
+use skylark_core::wire::WireError;
+use skylark_core::wire::body::{
+    self, BrokerData, ClusterInfo, ConsumeStats, GroupMembers, KeyValues, TopicConfigTable, TopicList, TopicRoute,
+    TopicStats,
+};
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::id::parse_offset_id;
+use skylark_core::wire::request::{Admin, ProducerRequest, QueryMessage, Request};
+use skylark_core::wire::response::Response;
+
 use super::admin_types::{AdminRequest, AdminResponse, QueueProgress, QueueRange, check_config, describe_request};
 use super::connections::Urgency;
 use super::consumer::received::{Batch, Received};
@@ -15,18 +28,6 @@ use super::error::{ClientError, ErrorKind, no_namesrv};
 use super::message::{KEYS, MessageQueue, UNIQ_KEY, check_group, check_topic};
 use super::namesrv::Attempt;
 use super::{AdminId, Client, Event, Purpose, refused};
-use skylark_core::record::{Record, RecordError, sys_flag};
-use skylark_core::sorted::{self, Map};
-use skylark_core::time::{Now, Unix};
-use skylark_core::wire::WireError;
-use skylark_core::wire::body::{
-    self, BrokerData, ClusterInfo, ConsumeStats, GroupMembers, KeyValues, TopicConfigTable,
-};
-use skylark_core::wire::body::{TopicList, TopicRoute, TopicStats};
-use skylark_core::wire::codes::Code;
-use skylark_core::wire::id::parse_offset_id;
-use skylark_core::wire::request::{Admin, ProducerRequest, QueryMessage, Request};
-use skylark_core::wire::response::Response;
 
 /// Maximum number of messages that a query by key returns. The broker has the same limit.
 const MAX_QUERY_MESSAGES: usize = 64;

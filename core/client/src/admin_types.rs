@@ -4,12 +4,13 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::consumer::received::Received;
-use super::error::ClientError;
-use super::message::{MessageQueue, check_topic};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::{ClusterInfo, GroupMembers, TopicRoute};
 use skylark_core::wire::types::TopicConfig;
+
+use super::consumer::received::Received;
+use super::error::ClientError;
+use super::message::{MessageQueue, check_topic};
 
 /// An admin call. A `broker` field accepts a broker name or a `host:port` address.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,12 +3,13 @@
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
+use skylark_core::time::Now;
+use skylark_core::wire::request::Request;
+
 use super::connections::Urgency;
 use super::error::{ClientError, ErrorKind};
 use super::timers::Timer;
 use super::{Client, ConsumerId, Event, Purpose};
-use skylark_core::time::Now;
-use skylark_core::wire::request::Request;
 
 /// Timeout for a graceful shutdown, in ms. It leaves time for in-flight sends to finish and for one more request after
 /// them.

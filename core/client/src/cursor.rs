@@ -4,8 +4,9 @@ use core::fmt;
 use core::num::ParseIntError;
 use core::str::FromStr;
 
-use super::Message;
 use skylark_core::time::Unix;
+
+use super::Message;
 
 /// A position in a lite topic, with which the broker can detect that a restore has reused its offset.
 ///

@@ -7,9 +7,10 @@ use alloc::format;
 use alloc::string::String;
 use core::fmt;
 
-use super::message::MessageQueue;
 use skylark_core::record::RecordError;
 use skylark_core::wire::codes::Code;
+
+use super::message::MessageQueue;
 
 /// The error returned by a failed client operation.
 #[derive(Clone, Debug, PartialEq, Eq)]

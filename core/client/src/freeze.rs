@@ -2,8 +2,9 @@
 //!
 //! A server or a NAT may have dropped the idle connections without notice, and a send would spend its whole timeout on one.
 
-use super::Client;
 use skylark_core::time::{Instant, Now};
+
+use super::Client;
 
 /// The shortest pause that counts as a freeze, in ms. A hidden browser tab runs its timers once a minute.
 const FREEZE_MS: u64 = 90_000;

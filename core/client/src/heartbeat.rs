@@ -14,15 +14,16 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::connections::Urgency;
-use super::producer::INNER_GROUP;
-use super::{Client, ClientError, GroupId, Purpose, refused};
 use skylark_core::sorted::Map;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::codes::{self, Code, Language};
 use skylark_core::wire::request::Request;
 use skylark_core::wire::response::Response;
 use skylark_core::wire::types::{ConsumerData, Heartbeat};
+
+use super::connections::Urgency;
+use super::producer::INNER_GROUP;
+use super::{Client, ClientError, GroupId, Purpose, refused};
 
 #[derive(Debug, Default)]
 struct BrokerHeartbeat {

@@ -48,10 +48,22 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use skylark_core::ids::{Call, ConnAddrs, ConnId, LinkId, RequestId};
+use skylark_core::machine::{Admission, Machine, NoSlice};
+use skylark_core::output::Output;
+use skylark_core::session::{Incoming, Session};
+use skylark_core::time::{Instant, Now};
+pub use skylark_core::wire::body::GroupMembers;
+use skylark_core::wire::codes::Code;
+pub use skylark_core::wire::reply::Dedup;
+use skylark_core::wire::reply::{Refusal, Reply};
+use skylark_core::wire::request::{Admin, Lite, ProducerRequest, Request};
+use skylark_core::wire::response::Response;
+
 pub use admin_types::{AdminRequest, AdminResponse, QueueProgress, QueueRange};
 pub use config::{Allocation, ClientConfig, Handling, SendOptions, Source, StartFrom, SubscribeOptions};
-pub use consumer::process_queue::QueuePosition;
-pub use consumer::process_queue::RetryPolicy;
+use connections::{Connections, FailedRequest, Urgency};
+pub use consumer::process_queue::{QueuePosition, RetryPolicy};
 pub use consumer::received::{Envelope, Received};
 pub use cursor::Cursor;
 pub use error::{ClientError, ErrorKind};
@@ -59,20 +71,7 @@ pub use message::{
     BodyError, BodyErrorKind, Gap, Message, MessageQueue, OutgoingMessage, Properties, SendResult, SendStatus,
 };
 pub use producer::lane::LaneStep;
-pub use skylark_core::wire::body::GroupMembers;
-pub use skylark_core::wire::reply::Dedup;
-
-use connections::{Connections, FailedRequest, Urgency};
 use route_table::Routes;
-use skylark_core::ids::{Call, ConnAddrs, ConnId, LinkId, RequestId};
-use skylark_core::machine::{Admission, Machine, NoSlice};
-use skylark_core::output::Output;
-use skylark_core::session::{Incoming, Session};
-use skylark_core::time::{Instant, Now};
-use skylark_core::wire::codes::Code;
-use skylark_core::wire::reply::{Refusal, Reply};
-use skylark_core::wire::request::{Admin, Lite, ProducerRequest, Request};
-use skylark_core::wire::response::Response;
 use timers::{Timer, Timers};
 
 /// Whether this build only sends raw requests, as the bridge's wasm module does.

@@ -10,13 +10,14 @@ use core::fmt;
 use core::net::SocketAddr;
 use core::time::Duration;
 
-use super::error::{ClientError, ErrorKind};
 use skylark_core::ids::LogPos;
 use skylark_core::record::{properties, sys_flag};
 use skylark_core::time::Unix;
 use skylark_core::wire::light::{is_light, is_valid_lite_name};
 pub(super) use skylark_core::wire::names::RETRY_PREFIX;
 use skylark_core::wire::names::{BROKER_ONLY, is_name_char};
+
+use super::error::{ClientError, ErrorKind};
 
 /// One queue of a topic. Queues are ordered by topic, broker name and ID, which is the order that all members of a
 /// consumer group use to rebalance.

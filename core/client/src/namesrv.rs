@@ -2,11 +2,12 @@
 //!
 //! Invariant: a request tries every NameServer once before it fails, even if other requests fail at the same time.
 
+use skylark_core::time::Now;
+use skylark_core::wire::request::Request;
+
 use super::connections::Urgency;
 use super::tokens::PROVIDER_TIMEOUT_MS;
 use super::{Client, Purpose};
-use skylark_core::time::Now;
-use skylark_core::wire::request::Request;
 
 /// One attempt to send a request to a NameServer.
 #[derive(Clone, Copy, Debug)]

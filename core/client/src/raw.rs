@@ -8,12 +8,13 @@
 
 use alloc::vec::Vec;
 
-use super::{Client, ClientError, Purpose};
 use skylark_core::ids::{ConnId, RequestId};
 use skylark_core::machine::Machine;
 use skylark_core::time::Now;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::response::Response;
+
+use super::{Client, ClientError, Purpose};
 
 /// The approximate length of a request's body, and a function that appends the body to the frame.
 pub type RawBody<'a> = (usize, &'a mut dyn FnMut(&mut Vec<u8>));

@@ -9,9 +9,6 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::{Ipv4Addr, SocketAddr};
 
-use super::consumer::received::Batch;
-use super::message::{Message, MessageQueue, OutgoingMessage, REPLY};
-use super::{Client, Event};
 use skylark_core::ids::{ConnId, LogPos};
 use skylark_core::machine::NoSlice;
 use skylark_core::record::Record;
@@ -19,6 +16,10 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::ProducerRequest;
 use skylark_core::wire::response::Response;
+
+use super::consumer::received::Batch;
+use super::message::{Message, MessageQueue, OutgoingMessage, REPLY};
+use super::{Client, Event};
 
 const CORRELATION_ID: &str = "CORRELATION_ID";
 pub(super) const REPLY_TO_CLIENT: &str = "REPLY_TO_CLIENT";

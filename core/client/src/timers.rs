@@ -8,10 +8,11 @@
 use alloc::collections::BinaryHeap;
 use core::cmp::Reverse;
 
-use super::{AssignId, GroupId, SendId};
 use skylark_core::ids::LinkId;
 use skylark_core::sorted::Map;
 use skylark_core::time::Instant;
+
+use super::{AssignId, GroupId, SendId};
 
 /// A timer. Timers with the same deadline fire in the order of these variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

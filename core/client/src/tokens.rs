@@ -13,13 +13,14 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use core::fmt;
 
-use super::error::{ClientError, ErrorKind};
-use super::timers::Timer;
-use super::{Client, Event};
 use skylark_core::ids::ConnId;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::response::Response;
+
+use super::error::{ClientError, ErrorKind};
+use super::timers::Timer;
+use super::{Client, Event};
 
 /// Maximum size of a token, in bytes.
 const MAX_TOKEN_BYTES: usize = 16 << 10;

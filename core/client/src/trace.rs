@@ -8,11 +8,12 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use skylark_core::record::properties;
+use skylark_core::time::{Instant, Now, Unix};
+
 use super::message::{DELAY, KEYS, OutgoingMessage, TAGS, TRAN_MSG};
 use super::timers::Timer;
 use super::{Client, GroupId, Received, SendResult, SendStatus};
-use skylark_core::record::properties;
-use skylark_core::time::{Instant, Now, Unix};
 
 /// The topic that stores traces.
 const TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";

@@ -5,8 +5,6 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use alloc::{format, vec};
 
-use super::config::SETTINGS;
-use super::{HandlerResult, NameServer};
 use skylark_core::auth::AccessControl;
 use skylark_core::backend::{StoreRequest, Table};
 use skylark_core::ids::{Call, LogPos};
@@ -19,6 +17,9 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::{GenericResponse, Refusal, Reply};
 use skylark_core::wire::request::{Auth, Namesrv};
 use skylark_core::wire::types::DataVersion;
+
+use super::config::SETTINGS;
+use super::{HandlerResult, NameServer};
 
 /// The bits of `topicSysFlag` for Apache RocketMQ's unit mode: `FLAG_UNIT` and `FLAG_UNIT_SUB`.
 const UNIT: i32 = 1;

@@ -7,7 +7,6 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::{HandlerResult, NameServer};
 use skylark_core::auth::{AccessControl, Users};
 use skylark_core::backend::Table;
 use skylark_core::catalog::{self, Catalog, HAS_CATALOG, MAX_STATUS_WAITERS, STATUS_WAIT_MS, WATCH_MS, seal};
@@ -21,6 +20,8 @@ use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::CatalogRequest;
 use skylark_core::wire::sign::Secret;
 use skylark_core::wire::types::RegisterBroker;
+
+use super::{HandlerResult, NameServer};
 
 /// Maximum number of clusters with a catalog (SEC-10).
 const MAX_CATALOGS: usize = 256;

@@ -7,13 +7,14 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::NameServer;
 use skylark_core::backend::Table;
 use skylark_core::ordered::OrdMap;
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::wire::body::catalog::Row;
 use skylark_core::wire::body::placement::{HOMES, LITE_SINCE, parse_home};
 use skylark_core::wire::types::RegisterBroker;
+
+use super::NameServer;
 
 impl NameServer {
     /// Returns the home of a topic's lite topics. A broker of an earlier release does not report its lite topics, so

@@ -32,12 +32,6 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
-pub use config::NamesrvConfig;
-use departed::{Departed, Identity, Reason};
-use kv::Kv;
-use names::NameConflict;
-use routes::{RemovedBroker, RouteOptions, Routes};
-
 use skylark_core::auth::{AccessControl, Users};
 use skylark_core::backend::table_writer::{TableWriter, not_saved};
 use skylark_core::backend::{StoreCompletion, StoreRequestKind};
@@ -54,6 +48,12 @@ use skylark_core::wire::request::{Namesrv, Request};
 use skylark_core::wire::response::Response;
 use skylark_core::wire::types::RegisterBroker;
 use skylark_core::wire::{WireError, encode};
+
+pub use config::NamesrvConfig;
+use departed::{Departed, Identity, Reason};
+use kv::Kv;
+use names::NameConflict;
+use routes::{RemovedBroker, RouteOptions, Routes};
 
 /// Delay before the first scan for inactive brokers.
 const FIRST_SCAN_MS: u64 = 5_000;

@@ -8,7 +8,6 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{EXPIRY_MS, LiveBroker, MAX_BROKERS, NameServer};
 use skylark_core::ids::{ConnId, RequestId};
 use skylark_core::output::Output;
 use skylark_core::time::Instant;
@@ -17,6 +16,8 @@ use skylark_core::wire::encode;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::types::RegisterBroker;
+
+use super::{EXPIRY_MS, LiveBroker, MAX_BROKERS, NameServer};
 
 /// Time after a broker's last heartbeat, in ms, after which another broker can take its name and ID without a probe.
 /// Brokers register every 30 s.

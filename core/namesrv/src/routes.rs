@@ -6,7 +6,6 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
-use super::departed::Departed;
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::wire::body::catalog::{Entry, Row, Text};
 use skylark_core::wire::body::placement::{
@@ -16,6 +15,8 @@ use skylark_core::wire::body::{BrokerData, ClusterInfo, QueueData, TopicRoute};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::types::{DataVersion, RegisterBroker, TopicConfig};
+
+use super::departed::Departed;
 
 #[derive(Debug)]
 struct Broker {

@@ -30,18 +30,6 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::IpAddr;
 
-pub use claims::{Claims, Grants, MAX_LIFETIME_MS, required_claims, subject_claims};
-pub use config::{
-    AuthConfig, MIN_SECRET_BYTES, Networks, TokenConfig, TokenSecret, TrustedProxies, codes, credentials, format_codes,
-    format_credentials, networks, token_secret, token_text,
-};
-use pattern::{Resource, ResourceKind};
-pub use policy::Actions;
-pub use policy::Cidr;
-pub use token::{MAX_READS, MAX_TOKEN_BYTES, Subject, Token, is_read_request, tokens_disabled};
-use users::User;
-pub use users::Users;
-
 use crate::record::properties;
 use crate::time::Unix;
 use crate::wire::body::catalog::Text;
@@ -51,6 +39,16 @@ use crate::wire::light::{LiteTopic, is_light};
 use crate::wire::reply::Refusal;
 use crate::wire::request::{Auth, Request};
 use crate::wire::sign::{ACCESS_KEY, Credentials, Secret};
+pub use claims::{Claims, Grants, MAX_LIFETIME_MS, required_claims, subject_claims};
+pub use config::{
+    AuthConfig, MIN_SECRET_BYTES, Networks, TokenConfig, TokenSecret, TrustedProxies, codes, credentials, format_codes,
+    format_credentials, networks, token_secret, token_text,
+};
+use pattern::{Resource, ResourceKind};
+pub use policy::{Actions, Cidr};
+pub use token::{MAX_READS, MAX_TOKEN_BYTES, Subject, Token, is_read_request, tokens_disabled};
+use users::User;
+pub use users::Users;
 
 /// The end of the remark with which a new NameServer refuses a user that it does not have yet.
 pub const AWAITS_USERS: &str = "This NameServer is waiting for brokers, which bring the cluster's users; retry later";

@@ -21,8 +21,7 @@ use crate::wire::body::pop::{self, AssignmentQuery, RequestMode};
 use crate::wire::body::{GroupConfig, topic_configs};
 use crate::wire::codes::Code;
 use crate::wire::light::{LiteTopic, addressed_topic};
-use crate::wire::names::TOOLS_GROUP;
-use crate::wire::names::{BROKER_ONLY, HOLD_ATTRIBUTE, READER_GROUP, held_topics, retried_topic};
+use crate::wire::names::{BROKER_ONLY, HOLD_ATTRIBUTE, READER_GROUP, TOOLS_GROUP, held_topics, retried_topic};
 use crate::wire::reply::Refusal;
 #[cfg(feature = "server")]
 use crate::wire::request::Delivery;

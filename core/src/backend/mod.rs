@@ -10,15 +10,14 @@ pub mod table_writer;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use crate::ids::{LoadId, LogPos, QueueOffset};
+use crate::retention::DiskUsage;
+use crate::time::Unix;
 pub use payload::{
     KeptLoad, KeptWrite, Key, LightLoad, LightWrite, MAX_PART_BYTES, PartId, PendingKeys, Purpose, QueueToTrim, SLOT,
     Seek, Target, TimerLoad, TimerWrite,
 };
 pub use table::Table;
-
-use crate::ids::{LoadId, LogPos, QueueOffset};
-use crate::retention::DiskUsage;
-use crate::time::Unix;
 
 /// An I/O request for the storage backend. Each request gets exactly one [`StoreCompletion`].
 #[derive(Clone, Debug, PartialEq, Eq)]

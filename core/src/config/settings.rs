@@ -14,10 +14,8 @@ use crate::auth::{
     codes, credentials, format_codes, format_credentials, networks, required_claims, subject_claims, token_secret,
     token_text,
 };
-use crate::config::HostPattern;
-use crate::config::MAX_IN_FLIGHT_PER_QUEUE;
 use crate::config::raft::{format_member, format_members, parse_group_name, parse_member, parse_members};
-use crate::config::{BrokerConfig, FlushMode, Role, WhenLogFull};
+use crate::config::{BrokerConfig, FlushMode, HostPattern, MAX_IN_FLIGHT_PER_QUEUE, Role, WhenLogFull};
 use crate::record::{DelayLevels, MAX_BODY};
 use crate::retention::{self, LIMITS};
 use crate::settings::{boolean, bytes, client_auth, file, ip, is_address, is_host, name, number, tls_mode};

@@ -12,8 +12,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::WireError;
-use super::decimal::parse_i64;
-use super::decimal::{NINE_DIGITS, significant_digits};
+use super::decimal::{NINE_DIGITS, parse_i64, significant_digits};
 
 /// Maximum nesting depth of a JSON value.
 pub const MAX_DEPTH: usize = 32;

@@ -28,12 +28,13 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
+use skylark_core::ids::LogPos;
+
 use super::consume_queue::{MAX_QUEUES, UNIT};
 use super::kept::PartId;
 use super::light::LightWrite;
 use super::recovery::check::{Probe, probe};
 use super::{Table, UnitRun, is_valid_topic};
-use skylark_core::ids::LogPos;
 
 /// The archive format version of a store without light queues.
 pub const VERSION: u32 = 1;

@@ -10,10 +10,11 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::corruption::{self, CorruptRange};
-use super::light::LightCheckpoint;
 use skylark_core::ids::LogPos;
 use skylark_core::time::Unix;
+
+use super::corruption::{self, CorruptRange};
+use super::light::LightCheckpoint;
 
 /// Size of the file, in bytes.
 pub const CHECKPOINT_LEN: usize = 4096;

@@ -17,12 +17,13 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::ops::{Deref, Range};
 
-use super::{CacheMiss, ReadResult};
-use crate::commit_log::FILLER_LEN;
 use skylark_core::ids::LogPos;
 use skylark_core::ordered::OrdMap;
 use skylark_core::record::decode::MIN_RECORD_BYTES;
 use skylark_core::record::{FILLER_MAGIC, Record, ScanResult, scan};
+
+use super::{CacheMiss, ReadResult};
+use crate::commit_log::FILLER_LEN;
 
 /// A write of at least this many bytes becomes its own chunk without a copy. Smaller writes are coalesced up to this
 /// size.

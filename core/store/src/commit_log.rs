@@ -11,10 +11,11 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use super::{Capacity, StoreRequest};
 use skylark_core::ids::LogPos;
 use skylark_core::planted::{Bug, planted};
 use skylark_core::record::FILLER_MAGIC;
+
+use super::{Capacity, StoreRequest};
 
 /// Size in bytes of the filler record that marks the rest of a segment as unused. It consists of a size field and a
 /// magic number.

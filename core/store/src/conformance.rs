@@ -5,11 +5,14 @@
 
 mod light;
 
-use alloc::format;
 use alloc::string::String;
-use alloc::vec;
 use alloc::vec::Vec;
+use alloc::{format, vec};
 use core::net::SocketAddr;
+
+use skylark_core::ids::{LoadId, LogPos};
+use skylark_core::record::{FILLER_MAGIC, NewRecord, Record, properties};
+use skylark_core::time::Unix;
 
 use super::checkpoint::Checkpoint;
 use super::commit_log::CommitLog;
@@ -18,9 +21,6 @@ use super::index::IndexResult;
 use super::recovery::RecoveredStore;
 use super::{CacheMiss, Capacity, ReadResult, Store, StoreCompletion, StoreError, StoreRequest, Table, UnitRun};
 use crate::light::LightWrite;
-use skylark_core::ids::{LoadId, LogPos};
-use skylark_core::record::{FILLER_MAGIC, NewRecord, Record, properties};
-use skylark_core::time::Unix;
 
 /// Size of a log segment in this suite, in bytes.
 pub const SEGMENT: u64 = 1 << 20;

@@ -36,12 +36,13 @@ pub mod trim;
 
 use alloc::vec::Vec;
 
-pub use saved_tables::SavedTables;
 pub use skylark_core::backend::{
     CacheMiss, QueueToTrim, StoreCompletion, StoreError, StoreRequest, StoreRequestKind, Table, UnitRun,
 };
 use skylark_core::ids::LogPos;
 use skylark_core::wire::names::is_name_char;
+
+pub use saved_tables::SavedTables;
 
 /// Returns whether `name` is a valid RocketMQ topic name, and therefore safe as a directory name: 1 to 255 characters
 /// from `%`, `|`, `_`, `-`, `a-z`, `A-Z` and `0-9` (SEC-3).

@@ -4,6 +4,10 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use skylark_core::ids::LogPos;
+use skylark_core::ordered::OrdMap;
+use skylark_core::retention::{DiskSpace, DiskUsage};
+
 pub use super::chunks::ChunkSlice;
 use super::chunks::{Chunks, copy_range};
 use super::consume_queue::UNIT;
@@ -17,9 +21,6 @@ use super::{
     UnitRun, timer,
 };
 use crate::trim::first_retained;
-use skylark_core::ids::LogPos;
-use skylark_core::ordered::OrdMap;
-use skylark_core::retention::{DiskSpace, DiskUsage};
 
 /// Holds a broker's log, ConsumeQueue entries and tables in memory.
 #[derive(Debug)]

@@ -6,14 +6,13 @@ use alloc::vec::Vec;
 use skylark_core::auth::Users;
 use skylark_core::catalog::HAS_CATALOG;
 use skylark_core::wire::WireError;
-use skylark_core::wire::body::RaftMeta;
 use skylark_core::wire::body::catalog::CatalogFile;
 use skylark_core::wire::body::edge::EdgeList;
 use skylark_core::wire::body::locks::LockTable;
 use skylark_core::wire::body::losses::LossTable;
 use skylark_core::wire::body::pop::ModeTable;
 use skylark_core::wire::body::settings::SettingTable;
-use skylark_core::wire::body::{DelayTable, GroupTable, OffsetTable, TopicConfigTable};
+use skylark_core::wire::body::{DelayTable, GroupTable, OffsetTable, RaftMeta, TopicConfigTable};
 
 use crate::Table;
 use crate::timer::TimerCheckpoint;

@@ -16,12 +16,13 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::StoreError;
 pub use skylark_core::backend::{SLOT, TimerLoad, TimerWrite};
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
 use skylark_core::record::delay::{PRECISION_MS, slot_of};
 use skylark_core::wire::types::DataVersion;
+
+use super::StoreError;
 
 /// Size of a timer log file, in bytes. Java: `mappedFileSizeTimerLog`.
 pub const SEGMENT: u64 = 100 << 20;

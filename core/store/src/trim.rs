@@ -3,8 +3,9 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::consume_queue::{CqUnit, UNIT};
 use skylark_core::ids::{LogPos, QueueOffset};
+
+use super::consume_queue::{CqUnit, UNIT};
 
 /// Number of ConsumeQueue entries per read when skipping gaps (placeholders for missing messages) in a queue.
 const GAP_READ_COUNT: u64 = 512;

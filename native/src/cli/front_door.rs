@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use skylark_broker::Broker;
 use skylark_core::config::BrokerConfig;
+use skylark_tools::terminal::CommandError;
 use tokio::sync::watch;
 
 use super::cluster_access;
@@ -20,7 +21,6 @@ use crate::server::http::topics::Topics;
 use crate::server::listen::Listener;
 use crate::startup::RunningBroker;
 use crate::tls::Acceptor;
-use skylark_tools::terminal::CommandError;
 
 /// Checks the settings with which a broker that has its own process reaches the other servers.
 pub(super) fn check(config: &BrokerConfig) -> Result<(), String> {

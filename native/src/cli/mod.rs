@@ -25,9 +25,8 @@ use std::str::FromStr;
 use clap::error::ErrorKind;
 use clap::{Parser, Subcommand, ValueEnum};
 use skylark_tools::eprint_line;
-use tracing::level_filters::LevelFilter;
-
 use skylark_tools::terminal::{CommandError, check_stdout, escape, hints, output};
+use tracing::level_filters::LevelFilter;
 
 /// RocketMQ for the web and the edge: NameServer, broker, producer and consumer in one small binary.
 #[derive(Debug, Parser)]

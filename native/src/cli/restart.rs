@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use skylark_core::output::Resync;
+use skylark_file_store::{OsFileSystem, resync};
+use skylark_tools::shutdown::ShutdownSignal;
+use skylark_tools::terminal::CommandError;
 use tokio::runtime::Runtime;
 use tracing::warn;
 
 use crate::startup::RunningBroker;
-use skylark_file_store::{OsFileSystem, resync};
-use skylark_tools::shutdown::ShutdownSignal;
-use skylark_tools::terminal::CommandError;
 
 /// Maximum wait for the old Tokio runtime to shut down.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -6,9 +6,8 @@ use clap::Args;
 use skylark_core::auth::AuthConfig;
 use skylark_core::config::{BrokerConfig, Role};
 use skylark_core::settings::{TlsMode, TlsServer};
-use tracing::warn;
-
 use skylark_tools::terminal::CommandError;
+use tracing::warn;
 
 /// Options shared by all server commands.
 #[derive(Clone, Debug, Args)]

@@ -6,10 +6,9 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-use tracing::warn;
-
 use skylark_tools::random::random_hex;
 use skylark_tools::terminal::CommandError;
+use tracing::warn;
 
 /// Path of the token file within the data directory. The file is readable only by the OS user that runs the server
 /// (SEC-13).

@@ -10,11 +10,11 @@ use hyper::header::{ACCEPT, ACCEPT_ENCODING, HOST, USER_AGENT};
 use hyper::{Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use skylark_core::settings::TlsClient;
+use skylark_tools::net::system_connector;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use super::keys::MAX_BYTES;
-use skylark_tools::net::system_connector;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 

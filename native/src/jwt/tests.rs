@@ -7,11 +7,11 @@ use std::time::Duration;
 use serde_json::json;
 use skylark_core::auth::{required_claims, subject_claims, token_secret};
 use skylark_core::wire::id::base64;
+use skylark_file_store::faulty::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
 use super::*;
-use skylark_file_store::faulty::TempDir;
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
 const JWKS: &str = include_str!("../../../tests/golden/jwks.json");

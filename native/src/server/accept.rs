@@ -12,6 +12,7 @@ use http::HeaderMap;
 use proxy_header::{ParseConfig, ProxyHeader};
 use skylark_core::auth::TrustedProxies;
 use skylark_core::ids::ConnAddrs;
+use skylark_tools::net::ws::WebSocket;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 
@@ -20,7 +21,6 @@ use super::descriptors::Throttle;
 use super::forward::Client;
 use super::grpc;
 use crate::tls::{self, Acceptor, Socket};
-use skylark_tools::net::ws::WebSocket;
 
 /// The first byte of a TLS ClientHello.
 const TLS_HANDSHAKE_BYTE: u8 = 0x16;

@@ -10,9 +10,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use skylark_broker::Broker;
-use skylark_core::config::HostPattern;
-use skylark_core::config::{BrokerConfig, Role};
+use skylark_core::config::{BrokerConfig, HostPattern, Role};
 use skylark_core::ids::ConnAddrs;
+use skylark_file_store::{LogReader, OsFileSystem};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tracing::{debug, warn};
@@ -23,7 +23,6 @@ use crate::server::listen::{BindError, Listener};
 use crate::server::member_query::GroupView;
 use crate::server::peer_handshake::PeerAcceptor;
 use crate::tls::Socket;
-use skylark_file_store::{LogReader, OsFileSystem};
 
 /// Maximum number of connections whose host name lookups are still running. Each lookup occupies a thread, so further
 /// connections that need one are closed, and their peers retry.

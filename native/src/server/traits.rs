@@ -6,17 +6,16 @@ use std::sync::Arc;
 
 use skylark_broker::Broker;
 use skylark_broker::metrics::prometheus::Metrics;
+pub use skylark_core::machine::{Admission, Machine};
 use skylark_core::time::Now;
 use skylark_core::wire::reply::Reply;
+use skylark_file_store::fs::FileSystem;
+use skylark_file_store::{FileStore, NamesrvStore};
 use skylark_namesrv::NameServer;
 use skylark_store::{Store, StoreCompletion, StoreRequest};
 
 use crate::server::peer_handshake::PeerSecurity;
 use crate::server::replication_port;
-use skylark_file_store::fs::FileSystem;
-use skylark_file_store::{FileStore, NamesrvStore};
-
-pub use skylark_core::machine::{Admission, Machine};
 
 /// The registration with a NameServer that a broker needs to count as ready.
 #[derive(Clone, Copy, Debug, Default)]

@@ -1,9 +1,8 @@
 //! Writes the events of a NameServer or a broker to the log.
 
 use skylark_core::output::ServerEvent;
-use tracing::{error, info, warn};
-
 use skylark_tools::terminal::escape;
+use tracing::{error, info, warn};
 
 /// Logs a server event. The field names are keys in JSON logs, so they must not change.
 pub(super) fn log_event(event: &ServerEvent) {

@@ -13,12 +13,13 @@ use skylark_core::auth::{AccessControl, AuthConfig, Users};
 use skylark_core::config::BrokerConfig;
 use skylark_core::output::{Resync, ServerEvent};
 use skylark_core::settings::is_address;
+use skylark_file_store::{self as store, OsFileSystem, disk_limit};
 use skylark_namesrv::{NameServer, NamesrvConfig};
-use skylark_store::SavedTables;
-use skylark_store::Table;
+use skylark_store::{SavedTables, Table};
 use skylark_tools::eprint_line;
 use skylark_tools::random::random;
 use skylark_tools::shutdown::{ShutdownSignal, wait_for_forced_stop};
+use skylark_tools::terminal::CommandError;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -37,8 +38,6 @@ use crate::server::listen::Listener;
 use crate::server::peer_handshake::PeerAcceptor;
 use crate::server::replication_port;
 use crate::tls::Connector;
-use skylark_file_store::{self as store, OsFileSystem, disk_limit};
-use skylark_tools::terminal::CommandError;
 
 /// Timeout for a graceful shutdown, for store recovery after a shutdown signal, and for the first registration with a
 /// NameServer.

@@ -3,9 +3,8 @@
 use std::path::Path;
 
 use skylark_core::config::BrokerConfig;
-use skylark_store::index::IndexLayout;
-
 use skylark_file_store::{self as store, OsFileSystem};
+use skylark_store::index::IndexLayout;
 use skylark_tools::terminal::CommandError;
 
 /// Returns the options with which to open a broker's store. Fails, without changing the store, if its segments are too

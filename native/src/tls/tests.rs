@@ -9,11 +9,11 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, StreamOwned};
 use skylark_core::settings::TlsClient;
 use skylark_core::wire::request::Request;
+use skylark_file_store::faulty::TempDir;
 use tungstenite::Message;
 
 use super::*;
 use crate::tests::{Server, connect, contains, encode_requests, queue, read_frame, serve_with_tls};
-use skylark_file_store::faulty::TempDir;
 
 /// A test CA and the certificates that it has signed, in a temporary directory.
 struct TestCa {

@@ -3,9 +3,8 @@
 //! Nothing is modified until these checks pass, so a directory that is in use or has unsupported content stays
 //! unchanged (STO-7).
 
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 use skylark_store::Table;
 use skylark_store::checkpoint::{self, Checkpoint};

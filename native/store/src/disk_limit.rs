@@ -4,11 +4,9 @@
 //! the default level.
 
 use std::collections::BTreeSet;
-use std::fmt;
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::{fmt, fs, io};
 
 use skylark_core::retention::{DiskSpace, RetentionPolicy};
 

@@ -10,16 +10,14 @@ use std::sync::atomic::Ordering;
 
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::retention::DiskUsage;
-use skylark_store::QueueToTrim;
-use skylark_store::Table;
 use skylark_store::kept::KeptWrite;
 use skylark_store::trim::first_retained;
+use skylark_store::{QueueToTrim, Table};
 
-use super::Shared;
 use super::dir::StoreDir;
 use super::fs::{File as _, FileSystem};
 use super::segments::is_disk_full;
-use super::tables;
+use super::{Shared, tables};
 
 /// A file that only occupies space. Retention needs a checkpoint, and a Raft election needs a saved vote, so the store
 /// gives this space up if another program fills the disk.

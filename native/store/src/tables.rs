@@ -24,12 +24,12 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use skylark_core::text_encoding;
 use skylark_store::Table;
 use skylark_store::checkpoint::with_kept_format;
 
 use super::fs::{self, File, FileSystem, ignore_not_found};
 use super::kept::KeptFiles;
-use skylark_core::text_encoding;
 
 /// Returns the path of a table's file in the store directory `dir`.
 pub fn path(dir: &Path, table: Table) -> PathBuf {

@@ -9,14 +9,13 @@ use std::path::Path;
 
 use skylark_core::ids::LogPos;
 use skylark_core::record::SCHEDULE_TOPIC;
-use skylark_store::SavedTables;
 use skylark_store::checkpoint::{self, Checkpoint};
 use skylark_store::consume_queue::{CqUnit, PAGE, UNIT, checksums};
 use skylark_store::index::IndexLayout;
 use skylark_store::recovery::{
     Recovery, RecoveryProgress, RecoveryReport, RecoveryStep, StoreInventory, UnsupportedVersion,
 };
-use skylark_store::{Table, UnitRun};
+use skylark_store::{SavedTables, Table, UnitRun};
 
 use super::dir::{OpenError, StoreDir, io as io_error, unsupported_version};
 use super::fs::FileSystem;

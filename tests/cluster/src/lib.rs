@@ -18,11 +18,10 @@ use skylark_core::time::{Instant, Now};
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::Request;
 use skylark_namesrv::{NameServer, NamesrvConfig};
-use skylark_store::SavedTables;
 use skylark_store::light::LightWrite;
 use skylark_store::memory::{ChunkSlice, MemoryStore};
 use skylark_store::recovery::{RecoveredStore, Recovery, RecoveryStep, StoreInventory};
-use skylark_store::{CacheMiss, ReadResult, Store as _, StoreRequest, Table};
+use skylark_store::{CacheMiss, ReadResult, SavedTables, Store as _, StoreRequest, Table};
 
 /// The state machine that runs on a node.
 pub enum Node {

@@ -18,7 +18,6 @@ mod workload;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use history::History;
 use skylark_bridge::{Bridge, BridgeEvent, Side};
 use skylark_client_core::SendId;
 use skylark_core::config::{BrokerConfig, FlushMode, Hold, WhenLogFull};
@@ -34,14 +33,15 @@ use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::{Lane, Request};
 use skylark_store::StoreRequest;
 use skylark_store::kept::{KeptWrite, PartId};
-pub use topology::{EdgeNode, STREAMS, edge_node, remote_site};
-pub use workload::{APPLICATION, Publication, Style};
 
 use self::center::{Change, Goal, Phase};
 use crate::net::ByteCut;
 use crate::node::{self, Machine, Role};
 use crate::workload::ScheduledAction;
 use crate::world::{Event, World};
+pub use history::History;
+pub use topology::{EdgeNode, STREAMS, edge_node, remote_site};
+pub use workload::{APPLICATION, Publication, Style};
 
 /// The state of an edge deployment that is not part of any node.
 #[derive(Default)]

@@ -9,7 +9,6 @@ mod client;
 
 use std::ops::Range;
 
-pub use client::LightClient;
 use skylark_core::config::BrokerConfig;
 use skylark_core::ids::Call;
 use skylark_core::record::{Record, properties};
@@ -26,6 +25,7 @@ use crate::plan::SendFlags;
 use crate::random::Random;
 use crate::workload::tag;
 use crate::world::World;
+pub use client::LightClient;
 
 /// Whether this build has the workload. The Lab cannot run it, and this constant lets the compiler drop it from the
 /// Lab's wasm module.

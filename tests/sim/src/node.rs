@@ -1,8 +1,7 @@
 //! Simulated nodes. This module creates the production state machines, opens the broker stores, and passes requests,
 //! timeouts and I/O results to them as a real server does.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
@@ -15,18 +14,15 @@ use skylark_core::machine::{Admission, Machine as _};
 use skylark_core::output::Resync;
 use skylark_core::record::{self, ScanResult};
 use skylark_core::time::{Instant, Now, Unix};
-use skylark_core::wire::body::TopicConfigTable;
 use skylark_core::wire::body::tables::GroupOffsets;
-use skylark_core::wire::body::{OffsetTable, RaftMeta};
+use skylark_core::wire::body::{OffsetTable, RaftMeta, TopicConfigTable};
 use skylark_core::wire::ha::ReplicationFrame;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::response::Response;
 use skylark_core::wire::types::TopicConfig;
-use skylark_file_store::fs;
-use skylark_file_store::{self as store, FileStore, LogReader, OpenedStore, Options};
+use skylark_file_store::{self as store, FileStore, LogReader, OpenedStore, Options, fs};
 use skylark_namesrv::NameServer;
-use skylark_store::SavedTables;
-use skylark_store::{StoreCompletion, Table};
+use skylark_store::{SavedTables, StoreCompletion, Table};
 
 use crate::disk::SimFs;
 use crate::edge::EdgeNode;

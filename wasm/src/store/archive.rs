@@ -9,8 +9,7 @@ use js_sys::{Function, Math, Promise, Uint8Array};
 use skylark_core::ids::LogPos;
 use skylark_core::wire::body::TopicConfigTable;
 use skylark_store::archive::{ArchiveError, Header, RangeScan, Reader, Section, Writer, scan_range};
-use skylark_store::chunks::strip_checksum;
-use skylark_store::chunks::{StoreHeader, append_checksum};
+use skylark_store::chunks::{StoreHeader, append_checksum, strip_checksum};
 use skylark_store::kept::{KeptWrite, PartId, part};
 use skylark_store::light::LightWrite;
 use skylark_store::{Table, UnitRun};
@@ -20,10 +19,8 @@ use wasm_bindgen_futures::JsFuture;
 use super::kept;
 use crate::convert::error_message;
 use crate::store::sqlite::SqliteStorage;
-use crate::store::storage::QUEUES;
-use crate::store::storage::{Connection, LOG, Location, StorageError, TABLES, chunk_key};
-use crate::store::write_batch::{HEADER_KEY, write_units};
-use crate::store::write_batch::{PAGE_UNITS, parse_page_key};
+use crate::store::storage::{Connection, LOG, Location, QUEUES, StorageError, TABLES, chunk_key};
+use crate::store::write_batch::{HEADER_KEY, PAGE_UNITS, parse_page_key, write_units};
 use crate::store::{PersistentStore, light};
 
 /// Number of bytes that an import writes per transaction.

@@ -34,11 +34,11 @@ use std::sync::Arc;
 use gloo_timers::future::TimeoutFuture;
 use skylark_core::ids::LogPos;
 use skylark_core::ordered::OrdMap;
-use skylark_store::QueueToTrim;
 use skylark_store::chunks::{ChunkSlice, Chunks, StoreHeader};
 use skylark_store::trim::first_retained;
 use skylark_store::{
-    CacheMiss, Capacity, ReadResult, Store, StoreCompletion, StoreError, StoreRequest, StoreRequestKind, Table, timer,
+    CacheMiss, Capacity, QueueToTrim, ReadResult, Store, StoreCompletion, StoreError, StoreRequest, StoreRequestKind,
+    Table, timer,
 };
 use wasm_bindgen_futures::spawn_local;
 

@@ -20,7 +20,6 @@ use js_sys::Math;
 use skylark_core::config::BrokerConfig;
 use skylark_core::ids::LogPos;
 use skylark_core::output::Resync;
-use skylark_store::SavedTables;
 use skylark_store::checkpoint::{self, Checkpoint};
 use skylark_store::chunks::{Chunks, StoreHeader, append_checksum, copy_range, strip_checksum};
 use skylark_store::consume_queue::UNIT;
@@ -29,7 +28,7 @@ use skylark_store::light::seek::LightLoad;
 use skylark_store::recovery::{
     QueueInventory, RecoveredStore, Recovery, RecoveryStep, StoreInventory, UnsupportedVersion,
 };
-use skylark_store::{CacheMiss, StoreError, Table, UnitRun};
+use skylark_store::{CacheMiss, SavedTables, StoreError, Table, UnitRun};
 use wasm_bindgen::JsValue;
 
 use crate::driver::now;

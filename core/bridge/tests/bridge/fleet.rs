@@ -15,10 +15,9 @@ use skylark_core::wire::body::edge::{Edge, EdgeHealth, EdgeList, EdgeReport, MAX
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{Admin, Body, BridgeRequest, Request};
-use skylark_store::SavedTables;
-use skylark_store::Table;
 use skylark_store::memory::MemoryStore;
 use skylark_store::recovery::RecoveredStore;
+use skylark_store::{SavedTables, Table};
 use skylark_test_cluster::{Node, address};
 
 use crate::apache::Apache;

@@ -1,7 +1,6 @@
 //! Tests that a bridge copies at the rate of a quota, and transfers few bytes twice.
 
-use skylark_core::config::BrokerConfig;
-use skylark_core::config::Quota;
+use skylark_core::config::{BrokerConfig, Quota};
 use skylark_core::wire::body::bridge::BridgeState;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Reply;

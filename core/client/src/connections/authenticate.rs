@@ -4,16 +4,17 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::{Connections, InFlightRequest, State};
-use crate::Purpose;
-use crate::error::ClientError;
-use crate::timers::{Timer, Timers};
-use crate::transfer::RequestTimeout;
 use skylark_core::ids::{ConnId, RequestId};
 use skylark_core::output::Output;
 use skylark_core::time::Instant;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::sign;
+
+use super::{Connections, InFlightRequest, State};
+use crate::Purpose;
+use crate::error::ClientError;
+use crate::timers::{Timer, Timers};
+use crate::transfer::RequestTimeout;
 
 impl Connections {
     /// Returns `true` if a connection is open or being dialed.

@@ -19,10 +19,6 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::error::{ClientError, ErrorKind};
-use super::timers::{Timer, Timers};
-use super::transfer::{Expiry, Progress, RequestTimeout};
-use super::{ClientConfig, Purpose};
 use skylark_core::ids::{ConnId, LinkId, RequestId};
 use skylark_core::machine::NoSlice;
 use skylark_core::output::Output;
@@ -31,6 +27,11 @@ use skylark_core::time::Instant;
 use skylark_core::wire::encode;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::sign::{self, Credentials};
+
+use super::error::{ClientError, ErrorKind};
+use super::timers::{Timer, Timers};
+use super::transfer::{Expiry, Progress, RequestTimeout};
+use super::{ClientConfig, Purpose};
 
 /// Initial backoff after a failed dial, in ms. It doubles with each consecutive failure.
 const BACKOFF_MS: u64 = 500;

@@ -1,13 +1,14 @@
 //! Encodes and tracks the requests of the client's `raw` module.
 
-use super::{Connections, Urgency};
-use crate::Purpose;
-use crate::raw::RawBody;
-use crate::timers::Timers;
 use skylark_core::ids::{LinkId, RequestId};
 use skylark_core::time::Instant;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::sign;
+
+use super::{Connections, Urgency};
+use crate::Purpose;
+use crate::raw::RawBody;
+use crate::timers::Timers;
 
 impl Connections {
     /// Like [`Self::send_request`]. The caller has its own backoff, so the request ignores the client's.

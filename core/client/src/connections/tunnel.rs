@@ -1,10 +1,11 @@
 //! Reaches brokers through a front door. A dial goes to the front door, and completes when it has opened a tunnel.
 
-use super::Connections;
 use skylark_core::ids::{ConnId, LinkId};
 use skylark_core::output::Output;
 use skylark_core::wire::front_door::{TUNNELED, tunnel_request};
 use skylark_core::wire::response::Response;
+
+use super::Connections;
 
 impl Connections {
     /// Uses the sender of a route for later dials, if it is a front door.

@@ -6,13 +6,14 @@
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
+use skylark_core::time::Now;
+use skylark_core::wire::request::{QueueRef, Request};
+
 use super::ack_window::AckWindow;
 use super::process_queue::{LOCK_RETRY_MS, ProcessQueue};
 use crate::connections::Urgency;
 use crate::timers::Timer;
 use crate::{AssignId, Client, ConsumerId, Purpose};
-use skylark_core::time::Now;
-use skylark_core::wire::request::{QueueRef, Request};
 
 impl Client {
     /// Adapts the client to brokers in the same browser. Their page can unload at any time, so the client commits each

@@ -7,14 +7,15 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use skylark_core::record::compression::{self, CompressionError};
+use skylark_core::record::{Record, RecordError, batch, properties, sys_flag};
+use skylark_core::wire::light::is_light;
+
 use super::received::{Batch, Envelope};
 use crate::message::{
     BodyErrorKind, MAX_RECONSUME_TIMES, MessageQueue, ORIGIN_MESSAGE_ID, RECONSUME_TIME, RETRY_PREFIX, RETRY_TOPIC,
     UNIQ_KEY, lite_offset,
 };
-use skylark_core::record::compression::{self, CompressionError};
-use skylark_core::record::{Record, RecordError, batch, properties, sys_flag};
-use skylark_core::wire::light::is_light;
 
 impl Batch {
     /// Creates a batch from one record, which may contain several messages.

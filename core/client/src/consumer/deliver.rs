@@ -5,13 +5,14 @@
 
 use alloc::vec::Vec;
 
+use skylark_core::time::Now;
+
 use super::process_queue::{DeliveryState, PopOutcome, Unacked};
 use super::received::{Batch, Received};
 use crate::error::{ClientError, corrupt_message};
 use crate::message::{Message, MessageQueue};
 use crate::timers::Timer;
 use crate::{AssignId, Client, ConsumerId, Event};
-use skylark_core::time::Now;
 
 /// The size of the decompressed bodies at which a [`Batch`] ends. One unacked message keeps its whole batch in memory.
 const BATCH_BYTES: usize = 1 << 20;

@@ -8,13 +8,14 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use skylark_core::record::failure::ISOLATE_AFTER;
+use skylark_core::time::{Instant, Now};
+
 use super::TopicSubscription;
 use super::process_queue::{ANY_QUEUE, Isolation, PopOutcome, Popped, ProcessQueue};
 use super::received::Received;
 use crate::timers::Timer;
 use crate::{AssignId, Client, ConsumerId, Event};
-use skylark_core::record::failure::ISOLATE_AFTER;
-use skylark_core::time::{Instant, Now};
 
 /// The time after which a job that has no free slot returns to its broker, in ms.
 const MAX_WAIT_MS: u64 = 500;

@@ -12,13 +12,14 @@
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
+use skylark_core::time::Now;
+use skylark_core::wire::request::{Claim, QueueRef, Request};
+
 use super::process_queue::{Lock, ProcessQueue};
 use crate::connections::Urgency;
 use crate::message::MessageQueue;
 use crate::timers::Timer;
 use crate::{AssignId, Client, ConsumerId, Event, GroupId, Purpose};
-use skylark_core::time::Now;
-use skylark_core::wire::request::{Claim, QueueRef, Request};
 
 /// Maximum time for which a revoked unordered queue waits for its delivered messages, in ms.
 const HANDOVER_TIMEOUT_MS: u64 = 30_000;

@@ -6,13 +6,14 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use skylark_core::time::Now;
+use skylark_core::wire::codes::Code;
+
 use super::process_queue::{DeliveryState, Lock, ProcessQueue, RetryPolicy};
 use super::warnings::Warning;
 use crate::error::{ClientError, ErrorKind};
 use crate::timers::Timer;
 use crate::{AssignId, Client, Event, GroupId};
-use skylark_core::time::Now;
-use skylark_core::wire::codes::Code;
 
 /// Interval between checks of the assigned queues, in ms.
 pub(super) const WATCH_INTERVAL_MS: u64 = 2_500;

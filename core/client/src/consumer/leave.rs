@@ -4,13 +4,14 @@
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use skylark_core::time::Now;
+use skylark_core::wire::request::Request;
+
 use super::TopicSubscription;
 use super::process_queue::{DeliveryState, ProcessQueue};
 use crate::connections::Urgency;
 use crate::timers::Timer;
 use crate::{Client, ConsumerId, Event, Purpose};
-use skylark_core::time::Now;
-use skylark_core::wire::request::Request;
 
 /// Maximum time for which a leaving consumer waits for its acks and nacks, in ms. It is shorter than the timeout of
 /// `Client::close`, which must leave time for the commits.

@@ -10,6 +10,13 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use skylark_core::sorted;
+use skylark_core::time::{Instant, Now};
+use skylark_core::wire::body::lite::{SubscriptionAction, SubscriptionChange, SubscriptionChanges};
+use skylark_core::wire::light::is_light;
+use skylark_core::wire::request::{Body, Lite, Request};
+use skylark_core::wire::response::Response;
+
 use super::ack_window::AckWindow;
 use super::process_queue::{PopOutcome, ProcessQueue};
 use crate::connections::Urgency;
@@ -17,12 +24,6 @@ use crate::error::ClientError;
 use crate::message::{MessageQueue, check_lite};
 use crate::timers::Timer;
 use crate::{AssignId, Client, ConsumerId, Event, Purpose, refused};
-use skylark_core::sorted;
-use skylark_core::time::{Instant, Now};
-use skylark_core::wire::body::lite::{SubscriptionAction, SubscriptionChange, SubscriptionChanges};
-use skylark_core::wire::light::is_light;
-use skylark_core::wire::request::{Body, Lite, Request};
-use skylark_core::wire::response::Response;
 
 /// Interval at which a broker gets the whole set again, in ms. A broker forgets a set after three minutes.
 const SYNC_INTERVAL_MS: u64 = 30_000;

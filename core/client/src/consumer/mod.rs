@@ -35,6 +35,11 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use skylark_core::sorted::{Map, Set};
+use skylark_core::time::{Instant, Now};
+use skylark_core::wire::names::READER_GROUP;
+use skylark_core::wire::types::{ConsumerData, Subscription};
+
 use super::config::{Handling, StartFrom, SubscribeOptions};
 use super::error::{ClientError, ErrorKind};
 use super::message::{MessageQueue, TAGS, parse_tags};
@@ -44,10 +49,6 @@ use super::{AssignId, Client, ConsumerId, GroupId};
 use lite_group::LiteSet;
 use process_queue::ProcessQueue;
 use received::Received;
-use skylark_core::sorted::{Map, Set};
-use skylark_core::time::{Instant, Now};
-use skylark_core::wire::names::READER_GROUP;
-use skylark_core::wire::types::{ConsumerData, Subscription};
 
 /// Interval between route lookups for a subscribed topic that has no route, in ms. Apache's client waits for its
 /// regular 30 s refresh instead.

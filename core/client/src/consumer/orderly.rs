@@ -8,15 +8,16 @@
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
+use skylark_core::time::Now;
+use skylark_core::wire::body::{self, LockRequest};
+use skylark_core::wire::request::{Body, Group, Request};
+use skylark_core::wire::response::Response;
+
 use super::process_queue::{LOCK_RETRY_MS, Lock};
 use crate::connections::Urgency;
 use crate::error::ClientError;
 use crate::timers::Timer;
 use crate::{AssignId, Client, ErrorKind, GroupId, MessageQueue, Purpose, refused};
-use skylark_core::time::Now;
-use skylark_core::wire::body::{self, LockRequest};
-use skylark_core::wire::request::{Body, Group, Request};
-use skylark_core::wire::response::Response;
 
 /// Interval between lock renewals, in ms. Java: `rocketmq.client.rebalance.lockInterval`.
 const LOCK_RENEW_MS: u64 = 20_000;

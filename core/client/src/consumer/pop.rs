@@ -10,6 +10,13 @@ use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use skylark_core::record::{Record, RecordError, properties};
+use skylark_core::time::Now;
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::light::LiteTopic;
+use skylark_core::wire::request::{Lite, Pop, QueueRef, Request};
+use skylark_core::wire::response::Response;
+
 use super::TopicSubscription;
 use super::ack_window::AckWindow;
 use super::process_queue::{ANY_QUEUE, Isolation, PopOutcome, Popped, ProcessQueue};
@@ -21,12 +28,6 @@ use crate::error::{corrupt_message, no_broker};
 use crate::message::{MessageQueue, RETRY_PREFIX, lite_offset};
 use crate::timers::Timer;
 use crate::{AssignId, Client, ClientError, ConsumerId, ErrorKind, Purpose, refused};
-use skylark_core::record::{Record, RecordError, properties};
-use skylark_core::time::Now;
-use skylark_core::wire::codes::Code;
-use skylark_core::wire::light::LiteTopic;
-use skylark_core::wire::request::{Lite, Pop, QueueRef, Request};
-use skylark_core::wire::response::Response;
 
 /// Maximum number of unacked messages per broker, and of messages per pop request. The Java client allows 96, but
 /// messages that wait in one client are not available to idle members.

@@ -8,13 +8,6 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::TopicSubscription;
-use super::process_queue::{ANY_QUEUE, Isolation, PopOutcome, Popped, ProcessQueue, RENEW_MS};
-use crate::connections::Urgency;
-use crate::error::{ClientError, ErrorKind};
-use crate::message::MessageQueue;
-use crate::timers::Timer;
-use crate::{AssignId, Client, ConsumerId, Event, Purpose};
 use skylark_core::record::failure::Cause;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::pop::{BatchAck, encode_acks};
@@ -22,6 +15,14 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::light::{LiteTopic, is_light};
 use skylark_core::wire::request::{Body, Pop, QueueRef, Request};
 use skylark_core::wire::response::Response;
+
+use super::TopicSubscription;
+use super::process_queue::{ANY_QUEUE, Isolation, PopOutcome, Popped, ProcessQueue, RENEW_MS};
+use crate::connections::Urgency;
+use crate::error::{ClientError, ErrorKind};
+use crate::message::MessageQueue;
+use crate::timers::Timer;
+use crate::{AssignId, Client, ConsumerId, Event, Purpose};
 
 /// Upper limit of the invisible time, in ms. The time doubles whenever a renewal is too slow, for example behind a large
 /// upload on the same connection.

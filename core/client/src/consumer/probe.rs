@@ -6,12 +6,13 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use skylark_core::time::Now;
+use skylark_core::wire::request::{QueueRef, Request};
+
 use crate::connections::Urgency;
 use crate::message::MessageQueue;
 use crate::timers::{PROBE_INTERVAL_MS, Timer};
 use crate::{Client, Purpose};
-use skylark_core::time::Now;
-use skylark_core::wire::request::{QueueRef, Request};
 
 impl Client {
     /// Returns each address from which the client reads, with one of its queues.

@@ -5,6 +5,10 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use skylark_core::ids::RequestId;
+use skylark_core::time::{Instant, Now};
+use skylark_core::wire::request::LastRead;
+
 use super::ack_window::AckWindow;
 use super::lite_group::LiteSync;
 use super::received::Received;
@@ -12,9 +16,6 @@ use crate::GroupId;
 use crate::config::StartFrom;
 use crate::cursor::Cursor;
 use crate::message::MessageQueue;
-use skylark_core::ids::RequestId;
-use skylark_core::time::{Instant, Now};
-use skylark_core::wire::request::LastRead;
 
 /// Time after its last renewal for which a lock is considered valid, in ms. Java:
 /// `rocketmq.client.rebalance.lockMaxLiveTime`.

@@ -12,16 +12,17 @@ use alloc::format;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
+use skylark_core::time::Now;
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::request::{QueueRef, Request};
+use skylark_core::wire::response::Response;
+
 use super::GroupProgress;
 use crate::connections::Urgency;
 use crate::error::{ClientError, no_broker};
 use crate::message::MessageQueue;
 use crate::timers::Timer;
 use crate::{Client, GroupId, Purpose, refused};
-use skylark_core::time::Now;
-use skylark_core::wire::codes::Code;
-use skylark_core::wire::request::{QueueRef, Request};
-use skylark_core::wire::response::Response;
 
 impl Client {
     /// Asks the brokers that have not answered yet, unless the result is known or a query is in flight.

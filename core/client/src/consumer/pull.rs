@@ -10,6 +10,11 @@
 use alloc::format;
 use alloc::string::ToString;
 
+use skylark_core::time::Now;
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::request::{PullMessage, Request, pull_flag};
+use skylark_core::wire::response::Response;
+
 use super::TopicSubscription;
 use super::ack_window::AckWindow;
 use super::process_queue::{ANY_QUEUE, Unacked};
@@ -17,10 +22,6 @@ use crate::connections::Urgency;
 use crate::error::{ClientError, ErrorKind, no_broker};
 use crate::timers::Timer;
 use crate::{AssignId, Client, Event, Gap, Purpose, refused};
-use skylark_core::time::Now;
-use skylark_core::wire::codes::Code;
-use skylark_core::wire::request::{PullMessage, Request, pull_flag};
-use skylark_core::wire::response::Response;
 
 /// Pulling pauses when the next offset to pull is more than this far ahead of the oldest unacked offset. Apache's
 /// `consumeConcurrentlyMaxSpan` differs: it limits the distance between the oldest and the newest unacked message.

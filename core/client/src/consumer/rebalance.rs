@@ -8,16 +8,6 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::MemberQuery;
-use super::process_queue::{ANY_QUEUE, ProcessQueue};
-use super::warnings::Warning;
-use crate::Cursor;
-use crate::config::Allocation;
-use crate::connections::Urgency;
-use crate::error::{ClientError, ErrorKind};
-use crate::message::MessageQueue;
-use crate::timers::Timer;
-use crate::{AssignId, Client, ConsumerId, Event, GroupId, Purpose, refused};
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::ConsumerIds;
 use skylark_core::wire::codes::Code;
@@ -25,6 +15,16 @@ use skylark_core::wire::light::is_light;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::response::Response;
 use skylark_core::{allocate, sorted};
+
+use super::MemberQuery;
+use super::process_queue::{ANY_QUEUE, ProcessQueue};
+use super::warnings::Warning;
+use crate::config::Allocation;
+use crate::connections::Urgency;
+use crate::error::{ClientError, ErrorKind};
+use crate::message::MessageQueue;
+use crate::timers::Timer;
+use crate::{AssignId, Client, ConsumerId, Cursor, Event, GroupId, Purpose, refused};
 
 /// Minimum average interval between rebalances of a consumer group, in ms.
 const REBALANCE_GAP_MS: u64 = 100;

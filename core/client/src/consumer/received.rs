@@ -12,10 +12,11 @@ use core::fmt;
 use core::net::SocketAddr;
 use core::ops::{Deref, Range};
 
-use crate::message::{BodyError, BodyErrorKind, Message, MessageQueue, Properties, UNIQ_KEY, lite_offset};
 use skylark_core::ids::LogPos;
 use skylark_core::record::{self, properties};
 use skylark_core::time::Unix;
+
+use crate::message::{BodyError, BodyErrorKind, Message, MessageQueue, Properties, UNIQ_KEY, lite_offset};
 
 /// The messages of one queue that arrived in one response.
 #[derive(Debug, PartialEq, Eq)]

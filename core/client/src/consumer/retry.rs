@@ -9,6 +9,13 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use skylark_core::record::failure::Cause;
+use skylark_core::record::properties;
+use skylark_core::time::Now;
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::request::{QueueRef, Request};
+use skylark_core::wire::response::Response;
+
 use super::decode;
 use super::process_queue::{DeliveryState, PopOutcome, ProcessQueue, RetryPolicy, Unacked};
 use super::received::Received;
@@ -16,13 +23,6 @@ use crate::connections::Urgency;
 use crate::message::{MessageQueue, ORIGIN_MESSAGE_ID, OutgoingMessage, RECONSUME_TIME, RETRY_PREFIX, RETRY_TOPIC};
 use crate::timers::Timer;
 use crate::{AssignId, Client, ConsumerId, Purpose};
-use skylark_core::record::failure::Cause;
-use skylark_core::record::properties;
-use skylark_core::time::Now;
-use skylark_core::wire::codes::Code;
-use skylark_core::wire::request::QueueRef;
-use skylark_core::wire::request::Request;
-use skylark_core::wire::response::Response;
 
 /// Timeout for a send-back request, in ms.
 const SEND_BACK_TIMEOUT_MS: u64 = 5_000;

@@ -6,11 +6,12 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::ack_window::AckWindow;
-use crate::Client;
 use skylark_core::machine::NoSlice;
 use skylark_core::wire::json;
 use skylark_core::wire::reply::Reply;
+
+use super::ack_window::AckWindow;
+use crate::Client;
 
 impl Client {
     pub(crate) fn running_info(&self, group: &str) -> Reply<NoSlice> {

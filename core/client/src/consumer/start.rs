@@ -4,6 +4,11 @@
 use alloc::format;
 use alloc::string::ToString;
 
+use skylark_core::time::Now;
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::request::{Boundary, QueueRef, Request};
+use skylark_core::wire::response::Response;
+
 use super::GroupProgress;
 use super::ack_window::AckWindow;
 use super::process_queue::{ANY_QUEUE, Lock, QueuePosition};
@@ -13,10 +18,6 @@ use crate::error::{ClientError, ErrorKind, no_broker};
 use crate::message::MessageQueue;
 use crate::timers::Timer;
 use crate::{AssignId, Client, ConsumerId, Purpose, refused};
-use skylark_core::time::Now;
-use skylark_core::wire::codes::Code;
-use skylark_core::wire::request::{Boundary, QueueRef, Request};
-use skylark_core::wire::response::Response;
 
 impl Client {
     /// Moves the read position of a queue and commits the new offset. The queue's unacked messages are discarded.

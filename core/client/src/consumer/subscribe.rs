@@ -5,6 +5,11 @@ use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use skylark_core::sorted::Map;
+use skylark_core::time::{Instant, Now};
+use skylark_core::wire::light::LiteTopic;
+use skylark_core::wire::names::READER_GROUP;
+
 use super::lite_group::{LiteSet, normalize};
 use super::process_queue::MAX_RECONSUME;
 use super::{Group, MISSING_ROUTE_MS, TopicSubscription, health};
@@ -13,10 +18,6 @@ use crate::error::ClientError;
 use crate::message::{RETRY_PREFIX, check_group, check_lite, check_topic};
 use crate::timers::Timer;
 use crate::{Client, ConsumerId, GroupId};
-use skylark_core::sorted::Map;
-use skylark_core::time::{Instant, Now};
-use skylark_core::wire::light::LiteTopic;
-use skylark_core::wire::names::READER_GROUP;
 
 impl Client {
     /// Subscribes to a topic as a member of a consumer group. Messages arrive as

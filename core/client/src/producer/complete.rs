@@ -6,6 +6,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
 
+use skylark_core::time::Now;
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::reply::Dedup;
+use skylark_core::wire::response::Response;
+
 use super::select_queue::FaultyBrokers;
 use super::send_result::parse_send_results;
 use super::{BACKOFF_MS, PendingSend, SendOrigin};
@@ -15,10 +20,6 @@ use crate::request_reply::is_requester_gone;
 use crate::timers::Timer;
 use crate::trace::SendTrace;
 use crate::{Client, Event, SendId, refused};
-use skylark_core::time::Now;
-use skylark_core::wire::codes::Code;
-use skylark_core::wire::reply::Dedup;
-use skylark_core::wire::response::Response;
 
 /// Maximum time for which a send waits for the broker that may have its message, in ms.
 const MAX_PIN_MS: u64 = 30_000;

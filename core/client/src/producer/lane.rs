@@ -12,14 +12,15 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Write as _;
 
-use crate::error::{ClientError, ErrorKind};
-use crate::message::{MessageQueue, OutgoingMessage, SendResult, SendStatus};
-use crate::{Client, Event, SendId, SendOptions, refused};
 use skylark_core::record::properties::{LANE, LANE_END};
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::Lane;
 use skylark_core::wire::response::Response;
+
+use crate::error::{ClientError, ErrorKind};
+use crate::message::{MessageQueue, OutgoingMessage, SendResult, SendStatus};
+use crate::{Client, Event, SendId, SendOptions, refused};
 
 /// An operation for [`Client::lane_step`]. All steps except `Select` need [`SendOptions::queue`], which names the broker.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -23,6 +23,16 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr};
 
+use skylark_core::ids::RequestId;
+use skylark_core::record::properties::LITE_TOPIC;
+use skylark_core::record::unique_key::UniqueKeys;
+use skylark_core::record::{batch, java_hash, sys_flag};
+use skylark_core::sorted::{Map, Set};
+use skylark_core::time::{Instant, Now, Unix};
+use skylark_core::wire::body::placement::{MAX_KEY_ROUTE_AGE_MS, dedup_broker};
+use skylark_core::wire::reply::Dedup;
+use skylark_core::wire::request::{Attempt, Request, SendMessage};
+
 use super::config::{ClientConfig, SendOptions};
 use super::connections::Urgency;
 use super::error::{ClientError, ErrorKind};
@@ -36,15 +46,6 @@ use super::{AssignId, Client, Purpose, Random, SendId};
 use lane::LaneStep;
 use order::LiteTarget;
 use select_queue::{FaultyBrokers, by_hash, select_by_key, select_queue, sharding_hash};
-use skylark_core::ids::RequestId;
-use skylark_core::record::properties::LITE_TOPIC;
-use skylark_core::record::unique_key::UniqueKeys;
-use skylark_core::record::{batch, java_hash, sys_flag};
-use skylark_core::sorted::{Map, Set};
-use skylark_core::time::{Instant, Now, Unix};
-use skylark_core::wire::body::placement::{MAX_KEY_ROUTE_AGE_MS, dedup_broker};
-use skylark_core::wire::reply::Dedup;
-use skylark_core::wire::request::{Attempt, Request, SendMessage};
 
 /// The producer group that sends nacked messages to the retry topic.
 pub(super) const INNER_GROUP: &str = "CLIENT_INNER_PRODUCER";

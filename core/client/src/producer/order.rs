@@ -11,13 +11,14 @@
 use alloc::format;
 use alloc::string::String;
 
+use skylark_core::record::{java_hash, properties};
+use skylark_core::time::Instant;
+
 use super::{PendingSend, Producers};
 use crate::SendId;
 use crate::error::{ClientError, ErrorKind};
 use crate::message::OutgoingMessage;
 use crate::timers::{Timer, Timers};
-use skylark_core::record::{java_hash, properties};
-use skylark_core::time::Instant;
 
 /// The number of refusals for a missing predecessor after which a send waits for the results of all earlier ones.
 const MAX_OUT_OF_TURN: u8 = 2;

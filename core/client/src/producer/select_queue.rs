@@ -3,13 +3,14 @@
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 
-use crate::message::{MessageQueue, OutgoingMessage, SHARD_BY};
-use crate::route_table::CachedRoute;
-use crate::{ConsumerId, Event};
 use skylark_core::record::java_hash;
 use skylark_core::sorted::Map;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::placement::queue_index;
+
+use crate::message::{MessageQueue, OutgoingMessage, SHARD_BY};
+use crate::route_table::CachedRoute;
+use crate::{ConsumerId, Event};
 
 /// Time for which a broker is avoided after a failed send, in ms.
 const FAILURE_AVOID_MS: u64 = 10_000;

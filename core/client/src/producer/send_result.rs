@@ -5,9 +5,10 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use skylark_core::wire::response::Response;
+
 use crate::error::{ClientError, ErrorKind};
 use crate::message::{MessageQueue, SendResult, SendStatus};
-use skylark_core::wire::response::Response;
 
 /// Returns the result of each stored message, and the recall handle of a timer message. `keys` holds the unique ID of
 /// each message.

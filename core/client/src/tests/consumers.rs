@@ -1,7 +1,8 @@
 //! Push consumers: assignment, start offsets, delivery, acks, commits and errors.
 
-use super::*;
 use skylark_core::record::{batch, sys_flag};
+
+use super::*;
 
 pub(super) fn subscribe(world: &mut World, options: SubscribeOptions) -> ConsumerId {
     let now = world.time();

@@ -1,7 +1,8 @@
 //! Sends to lite topics, consumers without a group, and gaps.
 
-use super::*;
 use skylark_core::wire::names::READER_GROUP;
+
+use super::*;
 
 const INBOX: &str = "%LMQ%$T$alice";
 

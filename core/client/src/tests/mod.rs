@@ -27,7 +27,6 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
-use super::*;
 use skylark_core::ids::LogPos;
 use skylark_core::record::NewRecord;
 use skylark_core::testing::{self, START, topic_config as config, with_frame};
@@ -38,6 +37,8 @@ use skylark_core::wire::body::{
 };
 use skylark_core::wire::reply::{GenericResponse, Positions, PullResponse, SendResponse};
 use skylark_core::wire::request::{Admin, Claim, Group, PullMessage, QueueRef, SendMessage, pull_flag};
+
+use super::*;
 
 const NAMESRV: &str = "10.0.0.1:9876";
 

@@ -1,8 +1,9 @@
 //! Ordered consumption.
 
+use skylark_core::wire::body::{LockRequest, consumers};
+
 use super::consumers::{from_first, subscribe};
 use super::*;
-use skylark_core::wire::body::{LockRequest, consumers};
 
 impl Cluster {
     pub(super) fn lock(&mut self, body: &[u8]) -> Reply<Vec<u8>> {

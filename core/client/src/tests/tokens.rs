@@ -2,8 +2,9 @@
 
 use alloc::boxed::Box;
 
-use super::*;
 use skylark_core::wire::names::READER_GROUP;
+
+use super::*;
 
 /// Returns the provider's response at the given server time, or `None` if it hangs.
 type Provider = Box<dyn FnMut(u64) -> Option<Result<String, String>>>;

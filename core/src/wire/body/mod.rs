@@ -45,7 +45,6 @@ use self::object::{codecs, encode_object, members, objects};
 use super::WireError;
 use super::json::Reader;
 use super::types::DataVersion;
-
 pub use connections::GroupMembers;
 pub use consume_stats::{ConsumeOffset, ConsumeStats, queue_offsets};
 pub use consumers::{LockRequest, locked_queues, topic_groups};

@@ -19,6 +19,8 @@ mod namesrv;
 mod pop;
 mod producer;
 
+use super::types::{Heartbeat, RegisterBroker, TopicConfig};
+use crate::time::Unix;
 pub use admin::Admin;
 pub use auth::Auth;
 pub use bridge::BridgeRequest;
@@ -28,13 +30,10 @@ pub use delivery::Delivery;
 pub use group::Group;
 pub use lane::Lane;
 pub use lite::Lite;
+pub use macros::Body;
 pub use namesrv::Namesrv;
 pub use pop::Pop;
 pub use producer::ProducerRequest;
-
-use super::types::{Heartbeat, RegisterBroker, TopicConfig};
-use crate::time::Unix;
-pub use macros::Body;
 
 /// A request to store a message: code 10, 310 (short header names) or 320 (batch).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

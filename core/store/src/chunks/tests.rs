@@ -1,11 +1,13 @@
 //! Tests of chunk merging, eviction, loading, and the store header.
 
+use core::net::SocketAddr;
+
+use skylark_core::record::NewRecord;
+use skylark_core::time::Unix;
+
 use super::*;
 use crate::commit_log::CommitLog;
 use crate::{Capacity, StoreRequest};
-use core::net::SocketAddr;
-use skylark_core::record::NewRecord;
-use skylark_core::time::Unix;
 
 fn bytes(read: ReadResult<ChunkSlice>) -> Vec<u8> {
     match read {

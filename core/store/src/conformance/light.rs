@@ -1,17 +1,17 @@
 //! The conformance checks for the light index.
 
-use alloc::format;
-use alloc::vec;
 use alloc::vec::Vec;
+use alloc::{format, vec};
+
+use skylark_core::ids::LogPos;
+use skylark_core::record::properties;
+use skylark_core::time::Unix;
 
 use super::{Backend, SEGMENT, execute, load};
 use crate::consume_queue::CqUnit;
 use crate::light::seek::LightLoad;
 use crate::light::{LightEntry, LightQueues, LightWrite, segment_size};
 use crate::{CacheMiss, StoreRequest};
-use skylark_core::ids::LogPos;
-use skylark_core::record::properties;
-use skylark_core::time::Unix;
 
 fn write(backend: &mut impl Backend, light: LightWrite) {
     execute(backend, StoreRequest::WriteUnits { runs: vec![], light, flush: true }).expect("write the light index");

@@ -6,8 +6,9 @@
 //! The digest is the wrapping sum of one hash per queue, [`digest_term`]. An append changes only one of these hashes,
 //! so updating the digest takes constant time.
 
-use super::UNIT;
 use skylark_core::ids::QueueOffset;
+
+use super::UNIT;
 
 /// Extends a page checksum with the encoded entries in `units`, skipping unwritten ones. An empty page has checksum 0.
 pub fn extend(checksum: u32, units: &[u8]) -> u32 {

@@ -24,14 +24,15 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::index::keys;
-use super::kept::{Kept, queue_name};
-use super::{CacheMiss, UnitRun};
-use crate::QueueToTrim;
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
 use skylark_core::record::delivery::START_TAG;
 use skylark_core::sorted::sort;
+
+use super::index::keys;
+use super::kept::{Kept, queue_name};
+use super::{CacheMiss, UnitRun};
+use crate::QueueToTrim;
 
 /// Size of an encoded entry, in bytes.
 pub const UNIT: usize = 20;

@@ -11,10 +11,11 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::{CqUnit, UNIT};
-use crate::recovery::check::{Probe, next_candidate, probe};
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::record::{DelayLevels, Record};
+
+use super::{CqUnit, UNIT};
+use crate::recovery::check::{Probe, next_candidate, probe};
 
 /// Read size when searching for a record, in bytes.
 const WINDOW: usize = 1 << 20;

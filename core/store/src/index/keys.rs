@@ -5,12 +5,13 @@
 
 use alloc::vec::Vec;
 
-use super::Key;
-use crate::recovery::check::{Probe, next_candidate, probe_unverified};
 use skylark_core::ids::LogPos;
 use skylark_core::record::properties::SystemProperties;
 use skylark_core::record::{Record, extend_java_hash, java_hash, sys_flag};
 use skylark_core::time::Unix;
+
+use super::Key;
+use crate::recovery::check::{Probe, next_candidate, probe_unverified};
 
 /// A record that claims to be larger than this many bytes is treated as invalid.
 const MAX_RECORD_SIZE: usize = 64 << 20;

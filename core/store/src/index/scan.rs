@@ -4,9 +4,10 @@
 
 use core::ops::RangeInclusive;
 
-use super::{IndexResult, keys};
 use skylark_core::ids::LogPos;
 use skylark_core::time::Unix;
+
+use super::{IndexResult, keys};
 
 /// Approximate maximum number of messages that one lookup scans.
 const MAX_SCANNED: usize = 1 << 20;

@@ -14,11 +14,6 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use crate::chunks::{append_checksum, strip_checksum};
-use crate::consume_queue::CqUnit;
-use crate::index::keys;
-use crate::light::block::{Fields, put_all, put_entries};
-use crate::light::{LightEntry, memberships};
 use skylark_core::backend::MAX_PART_BYTES;
 pub use skylark_core::backend::PartId;
 use skylark_core::ids::{LogPos, QueueOffset};
@@ -26,6 +21,12 @@ use skylark_core::ordered::OrdMap;
 use skylark_core::record::{self, Record, properties};
 use skylark_core::time::Unix;
 use skylark_core::wire::light::LiteTopic;
+
+use crate::chunks::{append_checksum, strip_checksum};
+use crate::consume_queue::CqUnit;
+use crate::index::keys;
+use crate::light::block::{Fields, put_all, put_entries};
+use crate::light::{LightEntry, memberships};
 
 pub(super) const MAX_RECORDS: usize = 4096;
 

@@ -4,15 +4,16 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::ops::{Range, RangeInclusive};
 
+use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::record::Record;
+use skylark_core::time::Unix;
+
 use super::part::{self, Header, Index};
 use super::{Kept, KeptLoad, MAX_NESTED, Part, PartId, Purpose, Span};
 use crate::consume_queue::CqUnit;
 use crate::index::keys;
 use crate::light::LightEntry;
 use crate::{CacheMiss, ReadResult};
-use skylark_core::ids::{LogPos, QueueOffset};
-use skylark_core::record::Record;
-use skylark_core::time::Unix;
 
 /// The default and maximum size of the cache.
 const CACHE_BYTES: usize = if cfg!(target_family = "wasm") { 16 << 20 } else { 64 << 20 };

@@ -2,9 +2,10 @@
 
 use alloc::vec::Vec;
 
+use skylark_core::ids::LogPos;
+
 use super::PartId;
 use crate::light::block::{Fields, put_all};
-use skylark_core::ids::LogPos;
 
 /// Maximum number of bytes of a part in one message.
 pub const MAX_CHUNK: usize = 4 << 20;

@@ -18,11 +18,12 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::time::Unix;
+
 use super::LightEntry;
 use crate::consume_queue::CqUnit;
 use crate::recovery::MAX_OFFSET;
-use skylark_core::ids::{LogPos, QueueOffset};
-use skylark_core::time::Unix;
 
 /// Maximum number of entries in a block.
 pub const MAX_ENTRIES: usize = 128;

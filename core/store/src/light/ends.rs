@@ -3,16 +3,17 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ordered::OrdMap;
+use skylark_core::time::Unix;
+use skylark_core::wire::light::MAX_NAME;
+
 use super::block::{Encoder, Head};
 use super::table::{floor_name, is_floor_name, parent_name};
 use super::{LightQueues, LightWrite, lanes};
 use crate::archive::SECTION_SIZE;
 use crate::kept::part::Run;
 use crate::recovery::MAX_OFFSET;
-use skylark_core::ids::{LogPos, QueueOffset};
-use skylark_core::ordered::OrdMap;
-use skylark_core::time::Unix;
-use skylark_core::wire::light::MAX_NAME;
 
 /// Maximum number of queues that [`LightQueues::ends`] lists by name.
 const MAX_ENDS: usize = 4096;

@@ -7,10 +7,11 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use super::block::{Encoder, MAX_ENTRIES};
-use super::{LightEntry, LightKey, LightQueues};
 pub use skylark_core::backend::LightWrite;
 use skylark_core::ids::LogPos;
+
+use super::block::{Encoder, MAX_ENTRIES};
+use super::{LightEntry, LightKey, LightQueues};
 
 /// Maximum number of written bytes that stay in memory for readers near the ends of their queues.
 const MAX_TAIL: u64 = 4 << 20;

@@ -9,7 +9,6 @@ use core::fmt::Write as _;
 use core::ops::Bound;
 
 use sha1::{Digest as _, Sha1};
-
 use skylark_core::ids::QueueOffset;
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::record::properties::{ASSIGN, LANE_ENTRY, SEPARATOR};

@@ -29,17 +29,18 @@ mod tests;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use super::consume_queue::CqUnit;
-use super::recovery::MAX_OFFSET;
-use block::Head;
-pub use index::{LightCheckpoint, LightWrite, segment_size};
-use lanes::LaneSet;
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
 use skylark_core::planted::{Bug, planted};
 use skylark_core::record::{SCHEDULE_TOPIC, properties};
 use skylark_core::time::Unix;
 use skylark_core::wire::light::{MAX_NAME, MAX_PER_MESSAGE, is_light};
+
+use super::consume_queue::CqUnit;
+use super::recovery::MAX_OFFSET;
+use block::Head;
+pub use index::{LightCheckpoint, LightWrite, segment_size};
+use lanes::LaneSet;
 use table::Table;
 
 /// Number of pending entries that triggers a seal. It bounds the time that one seal takes.

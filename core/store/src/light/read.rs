@@ -3,12 +3,13 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use super::seek::{LightLoad, Page, Seek, Target, Walk};
-use super::{LightEntry, LightKey, LightQueues};
-use crate::CacheMiss;
 use skylark_core::ids::QueueOffset;
 use skylark_core::ordered::OrdMap;
 use skylark_core::time::Unix;
+
+use super::seek::{LightLoad, Page, Seek, Target, Walk};
+use super::{LightEntry, LightKey, LightQueues};
+use crate::CacheMiss;
 
 /// Maximum number of entries in the cache.
 const CACHED_ENTRIES: usize = 256 << 10;

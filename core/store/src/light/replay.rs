@@ -7,11 +7,12 @@
 use alloc::boxed::Box;
 use core::ops::Range;
 
+use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ordered::OrdMap;
+
 use super::block::{self, Block, Head, MAX_BLOCK};
 use super::seek::LightLoad;
 use super::{LightCheckpoint, LightKey, LightQueues};
-use skylark_core::ids::{LogPos, QueueOffset};
-use skylark_core::ordered::OrdMap;
 
 /// Read size, in bytes.
 const WINDOW: u64 = 1 << 20;

@@ -5,13 +5,14 @@
 
 use alloc::vec::Vec;
 
-use super::block::{self, Block, Fields, MAX_ENTRIES};
-use super::{LightEntry, MAX_GAP, Membership, memberships};
-use crate::consume_queue::CqUnit;
 pub use skylark_core::backend::{LightLoad, Seek, Target};
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::record::{DelayLevels, Record};
 use skylark_core::time::Unix;
+
+use super::block::{self, Block, Fields, MAX_ENTRIES};
+use super::{LightEntry, MAX_GAP, Membership, memberships};
+use crate::consume_queue::CqUnit;
 
 /// Number of entries after which a scan of the log stops.
 const SCAN_ENTRIES: usize = 16 * MAX_ENTRIES;

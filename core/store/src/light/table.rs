@@ -12,12 +12,12 @@ use core::hash::Hasher as _;
 use core::ops::{Index, IndexMut};
 
 use hashbrown::HashTable;
+use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ordered::OrdMap;
 
 use super::LightKey;
 use super::block::Head;
 use super::lanes::{self, LaneId, LaneSet};
-use skylark_core::ids::{LogPos, QueueOffset};
-use skylark_core::ordered::OrdMap;
 
 /// Number of slots that are allocated together.
 const CHUNK: usize = 4096;

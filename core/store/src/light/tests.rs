@@ -1,11 +1,11 @@
 //! Tests of the light queues on an in-memory log and index.
 
-use alloc::format;
 use alloc::string::String;
-use alloc::vec;
 use alloc::vec::Vec;
+use alloc::{format, vec};
 
 use proptest::prelude::*;
+use skylark_core::ordered::OrdMap;
 
 use super::block::{Block, Encoder, MAX_BLOCK, MAX_ENTRIES, decode};
 use super::replay::Replay;
@@ -13,7 +13,6 @@ use super::seek::{LightLoad, Walk};
 use super::*;
 use crate::CacheMiss;
 use crate::chunks::copy_range;
-use skylark_core::ordered::OrdMap;
 
 /// A log segment size that gives the smallest index segments.
 const SEGMENT: u64 = 4096;

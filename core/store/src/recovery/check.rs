@@ -5,13 +5,14 @@
 //! [`skylark_core::record::scan`], this module distinguishes a record that extends past the loaded bytes from one that is
 //! actually truncated.
 
+use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::record::decode::MIN_RECORD_BYTES;
+use skylark_core::record::{FILLER_MAGIC, MAGIC_V1, MAGIC_V2, Record, sys_flag};
+
 use super::MAX_OFFSET;
 use crate::commit_log::FILLER_LEN;
 use crate::consume_queue::MAX_QUEUES;
 use crate::is_valid_topic;
-use skylark_core::ids::{LogPos, QueueOffset};
-use skylark_core::record::decode::MIN_RECORD_BYTES;
-use skylark_core::record::{FILLER_MAGIC, MAGIC_V1, MAGIC_V2, Record, sys_flag};
 
 /// Number of leading bytes that contain a record's size, magic and position.
 const PREFIX_LEN: usize = 36;

@@ -31,6 +31,12 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ordered::OrdSet;
+use skylark_core::record::DelayLevels;
+use skylark_core::record::delivery::Delivery;
+use skylark_core::time::Unix;
+
 use super::checkpoint::{self, Checkpoint};
 use super::consume_queue::{ConsumeQueues, CqUnit, MAX_QUEUES, TopicKey};
 use super::corruption::CorruptRange;
@@ -41,11 +47,6 @@ use super::trailer::TailScan;
 use super::{CacheMiss, StoreError, UnitRun};
 pub use check::{Probe, QueueSlot, probe};
 use queue_ends::EndSearch;
-use skylark_core::ids::{LogPos, QueueOffset};
-use skylark_core::ordered::OrdSet;
-use skylark_core::record::DelayLevels;
-use skylark_core::record::delivery::Delivery;
-use skylark_core::time::Unix;
 
 /// Read size of the log scan, in bytes.
 const WINDOW: usize = 1 << 20;

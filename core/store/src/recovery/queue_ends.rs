@@ -2,12 +2,13 @@
 //!
 //! This is normally the first phase of recovery. If recovery rebuilds the queues from the log, it is the last phase.
 
-use super::{QueueInventory, Recovery, Stage, StaleUnits, StoreInventory};
-use crate::CacheMiss;
-use crate::consume_queue::{CqUnit, PAGE, UNIT, checksums};
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::record::delivery::START_TAG;
 use skylark_core::wire::light::is_light;
+
+use super::{QueueInventory, Recovery, Stage, StaleUnits, StoreInventory};
+use crate::CacheMiss;
+use crate::consume_queue::{CqUnit, PAGE, UNIT, checksums};
 
 /// The state of recovery's search through one queue's files for its minimum offset and its end offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

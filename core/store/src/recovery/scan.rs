@@ -1,15 +1,16 @@
 //! The second phase of recovery: scanning the log and classifying invalid data.
 
+use skylark_core::ids::LogPos;
+use skylark_core::planted::{Bug, planted};
+use skylark_core::record::Record;
+use skylark_core::record::delivery::{Delivery, START_TAG};
+
 use super::check::{Probe, QueueSlot, next_candidate, probe};
 use super::{MAX_DELIVERIES, Recovery, SECTOR, Stage, Undispatched, WINDOW};
 use crate::consume_queue::{CqUnit, MAX_GAP};
 use crate::corruption::{self, CorruptRange};
 use crate::index::keys::scan_records;
 use crate::trailer::TailScan;
-use skylark_core::ids::LogPos;
-use skylark_core::planted::{Bug, planted};
-use skylark_core::record::Record;
-use skylark_core::record::delivery::{Delivery, START_TAG};
 
 impl Recovery {
     /// Restores the deduplication window from `at` on, and then starts the scan at the checkpoint.

@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use clap::Args;
 use skylark_core::auth::Cidr;
 use skylark_core::settings::{TlsClient, TlsMode};
-
-use crate::server::forward::Relay;
-use crate::tls::Connector;
 use skylark_tools::args::paths::parse_string;
 use skylark_tools::net::parse_network;
 use skylark_tools::terminal::CommandError;
+
+use crate::server::forward::Relay;
+use crate::tls::Connector;
 
 const LOOPBACK_NETWORKS: [&str; 2] = ["127.0.0.0/8", "::1"];
 

@@ -7,7 +7,14 @@ use clap::Args;
 use futures::future::BoxFuture;
 use skylark_bridge::{Endpoint, group_name};
 use skylark_core::wire::body::bridge::{BridgeStatus, BridgedTopic};
+use skylark_tools::args::cluster::ClusterArgs;
+use skylark_tools::bridge_driver::{Access, Dialer, RunningBridge};
+use skylark_tools::commands::group;
+use skylark_tools::commands::scope::{Scope, check_complete};
 use skylark_tools::eprint_line;
+use skylark_tools::shutdown::ShutdownSignal;
+use skylark_tools::terminal::confirm::Confirmation;
+use skylark_tools::terminal::{CommandError, pluralize, print_line};
 
 use crate::cli::serve::{self, connect_address};
 use crate::cli::settings::SettingsArgs;
@@ -16,13 +23,6 @@ use crate::server::http::site::Monitored;
 use crate::server::listen::Listener;
 use crate::server::process_metrics;
 use crate::server::traits::Registration;
-use skylark_tools::args::cluster::ClusterArgs;
-use skylark_tools::bridge_driver::{Access, Dialer, RunningBridge};
-use skylark_tools::commands::group;
-use skylark_tools::commands::scope::{Scope, check_complete};
-use skylark_tools::shutdown::ShutdownSignal;
-use skylark_tools::terminal::confirm::Confirmation;
-use skylark_tools::terminal::{CommandError, pluralize, print_line};
 
 /// Options for `skylark bridge`.
 #[derive(Debug, Args)]

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
+use skylark_tools::shutdown::ShutdownSignal;
+use skylark_tools::terminal::CommandError;
 use tokio::runtime::Runtime;
 
 use crate::cli::front_door;
@@ -20,8 +22,6 @@ use crate::server::replication_port;
 use crate::server::reserved_port::ReservedPort;
 use crate::startup::{self, RunningBroker};
 use crate::tls::{Acceptor, Connector};
-use skylark_tools::shutdown::ShutdownSignal;
-use skylark_tools::terminal::CommandError;
 
 /// Options for `skylark broker`.
 #[derive(Clone, Debug, Args)]

@@ -4,9 +4,9 @@ use std::io::{ErrorKind, Write as _};
 
 use clap::{Args, CommandFactory as _};
 use clap_complete::Shell;
+use skylark_tools::terminal::CommandError;
 
 use crate::cli::Cli;
-use skylark_tools::terminal::CommandError;
 
 /// Options for `skylark completions`.
 #[derive(Debug, Args)]

@@ -8,6 +8,10 @@ use clap::Args;
 use futures::FutureExt as _;
 use skylark_core::auth::{AccessControl, AuthConfig, Networks, TrustedProxies, Users, networks};
 use skylark_core::settings::{TlsMode, TlsServer};
+use skylark_tools::args::cluster::ClusterArgs;
+use skylark_tools::net::parse_network;
+use skylark_tools::shutdown::ShutdownSignal;
+use skylark_tools::terminal::CommandError;
 
 use crate::cli::serve::{self, ServeArgs, connect_address, playground_url};
 use crate::cli::token::load_token;
@@ -18,10 +22,6 @@ use crate::server::forward::{Forwarder, Relay};
 use crate::server::http::HttpRouter;
 use crate::server::http::assets::Assets;
 use crate::server::listen::Listener;
-use skylark_tools::args::cluster::ClusterArgs;
-use skylark_tools::net::parse_network;
-use skylark_tools::shutdown::ShutdownSignal;
-use skylark_tools::terminal::CommandError;
 
 /// Options for `skylark gateway`.
 #[derive(Debug, Args)]

@@ -5,8 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
-
 use skylark_core::auth::Users;
+use skylark_file_store::NamesrvStore;
+use skylark_tools::shutdown::ShutdownSignal;
+use skylark_tools::terminal::CommandError;
 
 use crate::cli::args::relay::RelayArgs;
 use crate::cli::serve::{self, ServeArgs, connect_address, playground_url};
@@ -23,9 +25,6 @@ use crate::server::http::topics::Topics;
 use crate::server::listen::Listener;
 use crate::startup::{self, start_namesrv};
 use crate::tls::Acceptor;
-use skylark_file_store::NamesrvStore;
-use skylark_tools::shutdown::ShutdownSignal;
-use skylark_tools::terminal::CommandError;
 
 /// Options for `skylark namesrv`.
 #[derive(Debug, Args)]

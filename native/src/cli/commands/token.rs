@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::{Map, Value};
 use skylark_core::time::Unix;
+use skylark_tools::args::{paths, time};
+use skylark_tools::terminal::{CommandError, print_line};
 
 use crate::cli::settings::SettingsArgs;
 use crate::cli::settings::schema::AnyBrokerSchema;
 use crate::jwt;
-use skylark_tools::args::{paths, time};
-use skylark_tools::terminal::{CommandError, print_line};
 
 /// Options for `skylark token`.
 #[derive(Debug, Args)]

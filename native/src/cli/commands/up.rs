@@ -14,8 +14,13 @@ use skylark_core::auth::AuthConfig;
 use skylark_core::config::{BrokerConfig, Role};
 use skylark_core::settings::{ClientAuth, TlsClient, TlsMode};
 use skylark_core::wire::sign::Credentials;
+use skylark_file_store::NamesrvStore;
 use skylark_namesrv::NamesrvConfig;
+use skylark_tools::args::cluster::DEFAULT_NAMESRV;
+use skylark_tools::bridge_driver::{Access, Dialer};
 use skylark_tools::random::random_hex;
+use skylark_tools::shutdown::ShutdownSignal;
+use skylark_tools::terminal::CommandError;
 use tokio::runtime::Runtime;
 use tracing::warn;
 
@@ -40,11 +45,6 @@ use crate::server::listen::Listener;
 use crate::server::replication_port;
 use crate::startup::{self, RunningBroker, start_namesrv};
 use crate::tls::{Acceptor, Connector};
-use skylark_file_store::NamesrvStore;
-use skylark_tools::args::cluster::DEFAULT_NAMESRV;
-use skylark_tools::bridge_driver::{Access, Dialer};
-use skylark_tools::shutdown::ShutdownSignal;
-use skylark_tools::terminal::CommandError;
 
 /// Options for `skylark up`.
 #[derive(Clone, Debug, Args)]

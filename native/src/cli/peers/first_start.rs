@@ -12,6 +12,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use skylark_core::auth::{AccessControl, Users};
 use skylark_core::config::BrokerConfig;
+use skylark_tools::terminal::CommandError;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -23,7 +24,6 @@ use crate::server::member_query::{GroupView, Members};
 use crate::server::peer_handshake::{PeerAcceptor, PeerSecurity};
 use crate::server::replication_port::{self, HANDSHAKE_TIMEOUT, MAX_HANDSHAKES};
 use crate::tls;
-use skylark_tools::terminal::CommandError;
 
 const QUERY_INTERVAL: Duration = Duration::from_millis(250);
 /// The time between a conflict and the exit, in which the other hosts can see that conflict too.

@@ -3,8 +3,9 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 
-use crate::server::http::host_name;
 use skylark_tools::args::cluster::parse_namesrvs;
+
+use crate::server::http::host_name;
 
 /// Maximum number of hosts.
 const MAX_HOSTS: usize = 9;

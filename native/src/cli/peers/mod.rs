@@ -16,12 +16,12 @@ use std::path::Path;
 use skylark_core::config::BrokerConfig;
 use skylark_core::config::raft::member_name;
 use skylark_core::settings::TlsMode;
+use skylark_tools::terminal::CommandError;
 
 use self::list::{Host, is_local, join};
 use self::stored::StoredNode;
 use super::settings::Resolved;
 use crate::server::member_query::{self, Members};
-use skylark_tools::terminal::CommandError;
 
 type Settings = Resolved<BrokerConfig>;
 

@@ -2,12 +2,11 @@
 
 use std::path::Path;
 
-use skylark_store::SavedTables;
-use skylark_store::Table;
+use skylark_file_store::{self as store, OsFileSystem, resync};
+use skylark_store::{SavedTables, Table};
+use skylark_tools::terminal::CommandError;
 
 use crate::server::member_query::Members;
-use skylark_file_store::{self as store, OsFileSystem, resync};
-use skylark_tools::terminal::CommandError;
 
 /// The file with the Raft node ID of the store, in decimal. `n0` is 1.
 const ID_FILE: &str = "skylark/node";

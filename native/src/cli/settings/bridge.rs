@@ -9,11 +9,11 @@ use skylark_bridge::{
 use skylark_core::config::{BrokerConfig, Hold, WhenLogFull};
 use skylark_core::settings::{Setting, TlsClient, bytes, file, number};
 use skylark_core::wire::sign::{Credentials, Secret};
-
-use crate::client::TokenProvider;
 use skylark_tools::args::credentials::file_tokens;
 use skylark_tools::bridge_driver::{Access, ClusterAddress, Dialer, Proxy, RunningBridge};
 use skylark_tools::terminal::CommandError;
+
+use crate::client::TokenProvider;
 
 /// The remedy for a bridge setting that is given to another command. A bridge copies the topics of a whole cluster, so
 /// it cannot belong to one of several brokers or replicas.

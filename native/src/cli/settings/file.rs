@@ -5,10 +5,10 @@ use std::path::Path;
 
 use skylark_admin::settings_file::{self, FileSchema, accepts};
 pub(crate) use skylark_admin::settings_file::{ParsedFile, bare_value, invalid_value, is_path, is_same_key};
+use skylark_core::text_encoding;
 
 use super::bridge::{BridgeSettings, NOT_HERE};
 use super::schema::Schema;
-use skylark_core::text_encoding;
 
 /// Reads the file at `path` and parses it against the schema `T`.
 pub(crate) fn read<T: Schema>(path: &Path) -> ParsedFile {

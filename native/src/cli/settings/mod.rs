@@ -20,11 +20,11 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 pub(super) use skylark_admin::settings_file::{apache_keys, env_name, flag_name};
 use skylark_core::config::{BrokerConfig, SETTINGS};
 use skylark_core::settings::{Property, Setting, nearest};
+use skylark_tools::args::paths;
+use skylark_tools::terminal::CommandError;
 
 use bridge::BridgeSettings;
 use schema::Schema;
-use skylark_tools::args::paths;
-use skylark_tools::terminal::CommandError;
 
 /// `SKYLARK_*` environment variables that are not server settings.
 const NON_SETTING_VARIABLES: &[&str] =

@@ -5,10 +5,10 @@ use std::fmt;
 use skylark_core::config::{self, BrokerConfig};
 use skylark_core::settings::Setting;
 use skylark_namesrv::{NamesrvConfig, config as namesrv};
+use skylark_tools::args::cluster::DEFAULT_NAMESRV;
 
 use super::apache_keys;
 use super::bridge::{self, BridgeSettings};
-use skylark_tools::args::cluster::DEFAULT_NAMESRV;
 
 /// Describes the settings of one kind of server.
 pub(crate) trait Schema: Clone + fmt::Debug + Send + Sync + 'static {

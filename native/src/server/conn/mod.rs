@@ -27,6 +27,7 @@ use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::Request;
 use skylark_store::StoreRequest;
 use skylark_tools::net::CLOSE_TIMEOUT;
+use skylark_tools::net::ws::{self, CloseCode, WebSocket};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, Sleep};
 use tracing::debug;
@@ -40,7 +41,6 @@ use crate::server::traits::{Admission, ServerMachine, take_log_slices};
 use crate::server::write_buffer::{MAX_IO_SLICES, WriteBuffer};
 use crate::tls::Socket;
 use read_buffer::ReadBuffer;
-use skylark_tools::net::ws::{self, CloseCode, WebSocket};
 use token::TokenState;
 
 /// Size of an idle connection's read buffer, in bytes.

@@ -23,13 +23,13 @@ use skylark_core::wire::response::Response;
 use skylark_core::wire::sign::{self, Credentials};
 pub(crate) use skylark_http::placement::{DEFAULT_TOPIC, FRESH_ROUTE_TTL, ROUTE_TTL};
 use skylark_namesrv::NameServer;
+use skylark_tools::net::exchange::exchange;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use crate::server::engine::Engine;
 use crate::server::session::Session;
 use crate::tls::{self, Connector};
-use skylark_tools::net::exchange::exchange;
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of lookups in flight. gRPC clients that start together each need a lookup within their 3 s deadline.

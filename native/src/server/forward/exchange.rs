@@ -6,11 +6,11 @@ use skylark_core::wire::codes::{Code, request as rc};
 use skylark_core::wire::frame::{Frame, MAX_FRAME};
 use skylark_core::wire::front_door;
 use skylark_core::wire::reply::{GenericResponse, Refusal, Reply};
+use skylark_tools::net::exchange::Parsed;
 
 use super::Forwarder;
 use super::handshake::encode_reply;
 use super::routing::{Quorum, can_tunnel, inferred_retry_group, unavailable};
-use skylark_tools::net::exchange::Parsed;
 
 /// A request that waits for its servers.
 pub(super) struct Exchange {

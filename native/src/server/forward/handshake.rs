@@ -10,6 +10,7 @@ use skylark_core::wire::frame::Frame;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::sign::{ACCESS_KEY, Credentials};
 use skylark_core::wire::{encode, front_door};
+use skylark_tools::net::exchange::{Parsed, exchange};
 use tokio::io::AsyncWriteExt as _;
 
 use super::Client;
@@ -17,7 +18,6 @@ use crate::server::accept::Accepted;
 use crate::server::acl::SharedAcl;
 use crate::server::sign_ins::{Protocol, SignIn};
 use crate::tls::Socket;
-use skylark_tools::net::exchange::{Parsed, exchange};
 
 /// Returns the value of a header field, unless it is missing or empty.
 pub(super) fn text<'a>(frame: &Frame<'a>, name: &str) -> Option<&'a str> {

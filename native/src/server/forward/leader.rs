@@ -19,6 +19,8 @@ use skylark_core::ids::Call;
 use skylark_core::wire::codes::request as rc;
 use skylark_core::wire::encode;
 use skylark_core::wire::frame::Frame;
+use skylark_file_store::{LogReader, OsFileSystem};
+use skylark_tools::net::exchange::{Parsed, frame_len};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::exchange::refuse;
@@ -27,8 +29,6 @@ use super::routing::{Server, can_tunnel, unavailable};
 use super::{Client, Forwarder};
 use crate::server::engine::Engine;
 use crate::tls::Socket;
-use skylark_file_store::{LogReader, OsFileSystem};
-use skylark_tools::net::exchange::{Parsed, frame_len};
 
 /// The requests that a producer addresses to the master in its route.
 const FORWARDED: [i32; 5] =

@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use skylark_broker::Broker;
 use skylark_core::ids::ConnAddrs;
+use skylark_file_store::{LogReader, OsFileSystem};
+use skylark_tools::net::ws;
 use tokio::io::AsyncWriteExt as _;
 
 use super::{Forwarder, refuse};
@@ -15,8 +17,6 @@ use crate::server::accept::Accepted;
 use crate::server::engine::Engine;
 use crate::server::http::HttpRouter;
 use crate::server::listen::serve_remoting;
-use skylark_file_store::{LogReader, OsFileSystem};
-use skylark_tools::net::ws;
 
 /// Serves the WebSockets on a NameServer's port that name a broker.
 pub(crate) struct NamesrvRelay {

@@ -11,14 +11,14 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, BytesMut};
+use skylark_tools::net::CLOSE_TIMEOUT;
+use skylark_tools::net::ws::{self, CloseCode, WebSocket};
 use tokio::io::{AsyncRead as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf};
 use tokio::time::{Instant, Sleep, timeout};
 
 use crate::server::budget::Reservation;
 use crate::server::conn::IDLE_TIMEOUT;
 use crate::tls::Socket;
-use skylark_tools::net::CLOSE_TIMEOUT;
-use skylark_tools::net::ws::{self, CloseCode, WebSocket};
 
 /// Reading pauses while this many bytes wait to be written.
 pub(super) const MAX_UNSENT_BYTES: usize = 256 << 10;

@@ -22,6 +22,7 @@ use skylark_core::wire::codes::{Code, request as rc};
 use skylark_core::wire::frame::Frame;
 use skylark_core::wire::front_door;
 use skylark_core::wire::reply::{Refusal, Reply};
+use skylark_tools::net::exchange::{Parsed, frame_len};
 use tokio::time::{Instant, Sleep, sleep, timeout_at};
 
 use super::exchange::{Exchange, refuse};
@@ -35,7 +36,6 @@ use crate::server::acl::SharedAcl;
 use crate::server::budget::{AUTH_TIMEOUT, Reservation, frame_timeout};
 use crate::server::sign_ins::{Protocol, SignIn};
 use crate::tls::Socket;
-use skylark_tools::net::exchange::{Parsed, frame_len};
 
 /// Reading pauses while a server has this many of the client's requests.
 pub(super) const MAX_IN_FLIGHT: usize = 16_384;

@@ -12,12 +12,12 @@ use skylark_core::wire::json::Reader;
 use skylark_core::wire::names::RETRY_PREFIX;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::request::Request;
+use skylark_tools::net::exchange::Parsed;
 
 use super::Forwarder;
 use super::directory::DEFAULT_TOPIC;
 use super::handshake::text;
 use super::old_clients::{REMEDY, omits_brokers};
-use skylark_tools::net::exchange::Parsed;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Server {

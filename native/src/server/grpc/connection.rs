@@ -17,6 +17,7 @@ use h2::{Ping, PingPong, Reason};
 use skylark_core::ids::ConnId;
 use skylark_grpc::{GrpcCode, GrpcError};
 use skylark_store::StoreRequest;
+use skylark_tools::net::CLOSE_TIMEOUT;
 use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, timeout};
 use tracing::debug;
@@ -32,7 +33,6 @@ use super::stream::{Outgoing, Stream, Writer};
 use super::{Grpc, call};
 use crate::server::accept::Accepted;
 use crate::server::budget::frame_timeout;
-use skylark_tools::net::CLOSE_TIMEOUT;
 
 /// Maximum number of rounds before the task yields to other tasks.
 const MAX_ROUNDS: usize = 16;

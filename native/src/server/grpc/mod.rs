@@ -27,6 +27,8 @@ mod tests;
 use std::sync::Arc;
 
 use skylark_broker::Broker;
+use skylark_file_store::{LogReader, OsFileSystem};
+use skylark_tools::net::CLOSE_TIMEOUT;
 use tokio::sync::watch;
 
 pub(crate) use self::connection::serve;
@@ -37,8 +39,6 @@ use crate::server::engine::Engine;
 use crate::server::forward::Forwarder;
 use crate::server::forward::directory::Directory;
 use crate::server::traits::Machine;
-use skylark_file_store::{LogReader, OsFileSystem};
-use skylark_tools::net::CLOSE_TIMEOUT;
 
 /// The first bytes of the HTTP/2 connection preface.
 pub(crate) const PREFACE: &[u8] = b"PRI ";

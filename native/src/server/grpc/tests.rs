@@ -13,6 +13,8 @@ use skylark_core::config::BrokerConfig;
 use skylark_core::ids::RequestId;
 use skylark_core::wire::request::{Admin, Request};
 use skylark_core::wire::sign;
+use skylark_file_store::faulty::TempDir;
+use skylark_file_store::{self as store, OpenedStore, OsFileSystem};
 use skylark_store::SavedTables;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -23,8 +25,6 @@ use crate::clock::Clock;
 use crate::server::engine::Engine;
 use crate::server::http::HttpRouter;
 use crate::server::listen::Listener;
-use skylark_file_store::faulty::TempDir;
-use skylark_file_store::{self as store, OpenedStore, OsFileSystem};
 
 /// The framed `HeartbeatRequest` of a push consumer in the group `g`.
 const HEARTBEAT: &[u8] = b"\0\0\0\0\x07\x0a\x03\x12\x01g\x10\x02";

@@ -18,6 +18,8 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use skylark_http::params::MAX_HEADER_BYTES;
+use skylark_tools::net::CLOSE_TIMEOUT;
+use skylark_tools::net::ws::WebSocket;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::time::{Instant, Sleep, timeout};
 use tracing::debug;
@@ -28,8 +30,6 @@ use crate::server::accept::Accepted;
 use crate::server::budget::frame_timeout;
 use crate::server::conn::IDLE_TIMEOUT;
 use crate::tls::Socket;
-use skylark_tools::net::CLOSE_TIMEOUT;
-use skylark_tools::net::ws::WebSocket;
 
 const MAX_HEADERS: usize = 64;
 /// Initial size of hyper's read buffer, and of its buffer for response headers.

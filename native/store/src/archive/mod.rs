@@ -7,31 +7,27 @@
 mod checkpointed;
 mod online;
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
-use std::fmt;
-use std::fs;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
+use std::{fmt, fs};
 
 use skylark_core::ids::LogPos;
 use skylark_core::record::raft_marker::RAFT_TOPIC;
 use skylark_core::record::{DelayLevels, Record};
 use skylark_core::time::Unix;
-use skylark_core::wire::body::RaftMeta;
-use skylark_core::wire::body::TopicConfigTable;
 use skylark_core::wire::body::catalog::CatalogFile;
 use skylark_core::wire::body::settings::SettingTable;
-use skylark_store::SavedTables;
+use skylark_core::wire::body::{RaftMeta, TopicConfigTable};
 use skylark_store::archive::{ArchiveError, Header, RangeScan, Reader, SECTION_SIZE, Section, Writer, scan_range};
 use skylark_store::checkpoint::Checkpoint;
 use skylark_store::consume_queue::{ConsumeQueues, CqUnit, UNIT};
 use skylark_store::kept::{PartId, part};
 use skylark_store::light::{LightCheckpoint, LightQueues};
 use skylark_store::recovery::{RecoveredStore, RecoveryProgress};
-use skylark_store::{StoreError, Table, UnitRun};
+use skylark_store::{SavedTables, StoreError, Table, UnitRun};
 
 pub use self::online::export_online;
 use super::dir::{OpenError, StoreDir};

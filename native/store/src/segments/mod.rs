@@ -16,7 +16,6 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use skylark_core::ids::LogPos;
 use skylark_core::planted::{Bug, planted};
-
 use skylark_core::record::{self, ScanResult};
 use skylark_core::time::Unix;
 use skylark_store::trailer::{self, TRAILER_LEN};

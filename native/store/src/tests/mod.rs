@@ -16,7 +16,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 
 use skylark_core::ids::LoadId;
-use skylark_store::checkpoint::{self, CHECKPOINT_LEN};
+use skylark_store::checkpoint::{self, CHECKPOINT_LEN, Checkpoint};
 use skylark_store::conformance::{self, Backend, sample};
 use skylark_store::consume_queue::{CqUnit, UNIT};
 use skylark_store::corruption::CorruptRange;
@@ -26,7 +26,6 @@ use skylark_store::{UnitRun, trailer};
 use super::disk_limit::DiskGuard;
 use super::faulty::{Faults, Faulty, TempDir};
 use super::*;
-use skylark_store::checkpoint::Checkpoint;
 
 pub(super) const SIZE: u64 = 64 << 10;
 

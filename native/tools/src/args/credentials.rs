@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use skylark_client::TokenProvider;
+use skylark_core::text_encoding;
 use skylark_core::wire::sign::Credentials;
 
 use crate::terminal::CommandError;
-use skylark_client::TokenProvider;
-use skylark_core::text_encoding;
 
 /// The environment variable that holds a token. There is no flag, because other local users can see arguments.
 const TOKEN_VARIABLE: &str = "SKYLARK_AUTH_TOKEN";

@@ -3,9 +3,8 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use skylark_core::time::Unix;
-
 use skylark_client::StartFrom;
+use skylark_core::time::Unix;
 use skylark_file_store::time_zone;
 
 /// Returns the current time in Unix milliseconds.

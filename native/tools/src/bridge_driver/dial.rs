@@ -5,6 +5,8 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use skylark_client::Connector;
+use skylark_client::internal::socket::Socket;
 use skylark_core::ids::ConnAddrs;
 use skylark_core::settings::{TlsClient, is_address};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -13,11 +15,8 @@ use tokio::net::TcpStream;
 use super::address::{ClusterAddress, WebSocketUrl};
 use super::http::{self, ResponseHead};
 use super::proxy::Proxy;
-use crate::net::configure_stream;
-use crate::net::system_connector;
 use crate::net::ws::{self, WebSocket};
-use skylark_client::Connector;
-use skylark_client::internal::socket::Socket;
+use crate::net::{configure_stream, system_connector};
 
 /// Timeout for all handshakes of a connection together. It ends before the state machine abandons the dial.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(skylark_bridge::CONNECT_TIMEOUT_MS - 1_000);

@@ -11,7 +11,10 @@ use std::time::Duration;
 
 use skylark_admin::operator::stamp_brokers;
 use skylark_bridge::{Bridge, BridgeConfig, BridgeEvent, ConfigError, LaneSummary, Side};
+use skylark_client::TokenProvider;
+use skylark_client::internal::clock::Clock;
 use skylark_client::internal::seed;
+use skylark_client::internal::socket::Socket;
 use skylark_client::internal::stream::{deliver, read_all, write_all};
 use skylark_client::internal::token::fetch_token;
 use skylark_core::ids::{ConnId, LinkId};
@@ -30,9 +33,6 @@ use super::dial::{Dialed, Dialer};
 use super::status_log::StatusLog;
 use crate::net::CLOSE_TIMEOUT;
 use crate::net::ws::{self, WebSocket};
-use skylark_client::TokenProvider;
-use skylark_client::internal::clock::Clock;
-use skylark_client::internal::socket::Socket;
 
 /// Maximum size of a WebSocket message, which is the limit of brokers in JavaScript hosts. Messages are not smaller than
 /// necessary, because a server reports the progress of an upload only within one message.

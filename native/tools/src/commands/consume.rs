@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use clap::Args;
 use skylark_admin::operator::ONE_OFF_GROUP_PREFIX;
+use skylark_client::{Client, ConsumerBuilder, ConsumerEvent, ErrorKind, Message, StartFrom};
 use skylark_core::wire::codes::Code;
 
 use crate::args::cluster::ClusterArgs;
 use crate::args::name::TopicName;
 use crate::args::time;
 use crate::terminal::{CommandError, escape, hints};
-use skylark_client::{Client, ConsumerBuilder, ConsumerEvent, ErrorKind, Message, StartFrom};
 
 /// Options for `skylark consume`.
 #[derive(Debug, Args)]

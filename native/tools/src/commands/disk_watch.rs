@@ -13,7 +13,6 @@ use skylark_core::retention::DiskSpace;
 use skylark_core::settings::{find, properties};
 use skylark_core::wire::body::KeyValues;
 use skylark_core::wire::request::{Admin, Request};
-
 use skylark_file_store::disk_limit::{self, Threshold};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

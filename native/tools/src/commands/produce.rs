@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use futures::StreamExt;
 use futures::stream::FuturesOrdered;
+use skylark_client::{OutgoingMessage, Producer, SendOptions, SendResult, SendStatus};
 use skylark_core::ordered::OrdMap;
 use skylark_core::time::Unix;
 use tokio::io::BufReader;
@@ -14,7 +15,6 @@ use crate::args::cluster::ClusterArgs;
 use crate::args::time;
 use crate::terminal::lines::Lines;
 use crate::terminal::{CommandError, escape, pluralize};
-use skylark_client::{OutgoingMessage, Producer, SendOptions, SendResult, SendStatus};
 
 /// Maximum number of messages from standard input that are in flight at once. Messages are stored in input order unless
 /// a send is retried.

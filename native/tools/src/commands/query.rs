@@ -1,6 +1,7 @@
 //! `skylark query`: finds messages by key or message ID.
 
 use clap::Args;
+use skylark_client::StartFrom;
 use skylark_core::time::Unix;
 
 use super::consume;
@@ -9,7 +10,6 @@ use crate::args::cluster::ClusterArgs;
 use crate::args::name::TopicName;
 use crate::args::time;
 use crate::terminal::CommandError;
-use skylark_client::StartFrom;
 
 /// Options for `skylark query`.
 #[derive(Debug, Args)]

@@ -9,14 +9,14 @@ use std::time::Instant;
 
 use clap::{Args, Subcommand};
 use skylark_core::record::DelayLevels;
-
-use crate::args::paths;
-use crate::shutdown::{ShutdownSignal, wait_for_forced_stop};
-use crate::terminal::{CommandError, escape, pluralize};
 use skylark_file_store::archive::{Exported, Imported, TransferError, export, export_online, import, sync_parent_dir};
 use skylark_file_store::disk_limit::DiskGuard;
 use skylark_file_store::verify::{VerifyReport, verify};
 use skylark_file_store::{self as store, OpenError, OsFileSystem};
+
+use crate::args::paths;
+use crate::shutdown::{ShutdownSignal, wait_for_forced_stop};
+use crate::terminal::{CommandError, escape, pluralize};
 
 /// Options for `skylark store`.
 #[derive(Debug, Args)]

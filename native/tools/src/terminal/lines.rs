@@ -2,9 +2,8 @@
 
 use std::io;
 
-use tokio::io::{AsyncBufRead, AsyncBufReadExt as _};
-
 use skylark_core::text_encoding::Encoding;
+use tokio::io::{AsyncBufRead, AsyncBufReadExt as _};
 
 /// Reads lines from a stream. A leading byte order mark is removed, and if it indicates UTF-16, lines are converted to
 /// UTF-8. All other bytes are passed through unchanged.

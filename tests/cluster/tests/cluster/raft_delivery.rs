@@ -1,7 +1,6 @@
 //! Tests that the messages of gRPC consumers are neither lost nor left invisible when a Raft group fails over.
 
-use skylark_core::wire::reply::Delivered;
-use skylark_core::wire::reply::Reply;
+use skylark_core::wire::reply::{Delivered, Reply};
 use skylark_core::wire::request::{Delivery, QueueRef, Request};
 use skylark_test_cluster::World;
 

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use decoders::{framed, read_bodies, read_frames, read_properties, read_records};
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
@@ -23,7 +24,6 @@ use skylark_core::wire::response::Response;
 use skylark_core::wire::types::{ConsumerData, DataVersion, Heartbeat, Subscription, TopicConfig};
 
 use crate::decoders;
-use decoders::{framed, read_bodies, read_frames, read_properties, read_records};
 
 /// Generates JSON-like text by concatenating JSON tokens in random order.
 fn json_like() -> impl Strategy<Value = String> {

@@ -1,6 +1,7 @@
 //! Tests bodies and tables: decodes the formats that the Java and Go implementations write, and round-trips Skylark's
 //! own output.
 
+use golden::{bytes, vector};
 use serde_json::Value;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::tables::{GroupOffsets, InFlightRange, LightGroupOffsets, SavedInFlight};
@@ -13,7 +14,6 @@ use skylark_core::wire::types::{ConsumerData, DataVersion, Heartbeat, RegisterBr
 use skylark_core::wire::{WireError, json};
 
 use crate::golden;
-use golden::{bytes, vector};
 
 fn text(v: &Value) -> &str {
     v.as_str().expect("text")

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use golden::{bytes, vectors};
 use serde_json::Value;
 use skylark_core::ids::{Call, ConnId, LogPos, RequestId};
 use skylark_core::time::Unix;
@@ -14,7 +15,6 @@ use skylark_core::wire::types::TopicConfig;
 use skylark_core::wire::{WireError, encode};
 
 use crate::golden;
-use golden::{bytes, vectors};
 
 /// Decodes a buffer that holds exactly one frame and passes the frame to `check`.
 fn with_frame<T>(mut buf: Vec<u8>, check: impl FnOnce(Frame<'_>) -> T) -> T {

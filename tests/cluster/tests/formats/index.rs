@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
+use golden::{bytes, vector};
 use skylark_core::ids::LogPos;
 use skylark_core::record::{NewRecord, Record, sys_flag};
 use skylark_core::time::Unix;
@@ -11,7 +12,6 @@ use skylark_store::index::{
 };
 
 use crate::golden;
-use golden::{bytes, vector};
 
 /// A sparse in-memory file whose writes can be made to fail.
 #[derive(Debug, Default)]

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use golden::{bytes, vector, vectors};
 use serde_json::Value;
 use skylark_core::ids::LogPos;
 use skylark_core::record::compression::decompress;
@@ -16,7 +17,6 @@ use skylark_store::consume_queue::{CqUnit, UNIT};
 use skylark_store::timer;
 
 use crate::golden;
-use golden::{bytes, vector, vectors};
 
 fn int(v: &Value) -> i64 {
     v.as_i64().unwrap_or_else(|| panic!("{v} is not a number"))

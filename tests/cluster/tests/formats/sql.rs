@@ -1,10 +1,10 @@
 //! Tests SQL92 filters against the results of Apache RocketMQ's implementation, and with arbitrary input.
 
-use crate::golden;
-
 use proptest::prelude::*;
 use serde_json::Value;
 use skylark_broker::sql::{EvalError, Expression, MAX_DEPTH, MAX_LEN};
+
+use crate::golden;
 
 fn evaluate(text: &str, properties: &Value) -> Value {
     let Ok(expression) = Expression::parse(text) else { return "parse-error".into() };

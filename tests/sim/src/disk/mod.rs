@@ -40,9 +40,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use skylark_core::time::Unix;
 
 use crate::random::Random;
-use image::{OnDisk, State, parent};
-
 pub use files::{SimFile, SimLock, SimSlice};
+use image::{OnDisk, State, parent};
 
 /// The unit of atomic writes, in bytes.
 pub const SECTOR: usize = 512;

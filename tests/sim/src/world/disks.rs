@@ -1,8 +1,7 @@
 //! Executes the store requests of brokers, with simulated latency and crashes in the middle of an operation.
 
-use skylark_store::CacheMiss;
 use skylark_store::kept::{KeptWrite, Purpose};
-use skylark_store::{StoreCompletion, StoreError, StoreRequest, StoreRequestKind};
+use skylark_store::{CacheMiss, StoreCompletion, StoreError, StoreRequest, StoreRequestKind};
 
 use super::{Event, World};
 use crate::node::Machine;

@@ -3,11 +3,12 @@
 
 use std::path::Path;
 
-use crate::history::{Expected, SEGMENT, Sent, StoreWriter, check_table, found_by_key, open, read_all};
 use skylark_core::ids::LogPos;
 use skylark_core::output::Resync;
 use skylark_file_store::resync;
 use skylark_sim::disk::SimFs;
+
+use crate::history::{Expected, SEGMENT, Sent, StoreWriter, check_table, found_by_key, open, read_all};
 
 const SEEDS_PER_CRASH: u64 = 5;
 

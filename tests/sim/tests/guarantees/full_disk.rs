@@ -1,7 +1,6 @@
 //! Tests a store that is killed on a full disk and must rebuild its ConsumeQueues. The store must still serve all
 //! messages, and must persist the queues once there is free space (STO-1, STO-4, DEL-1).
 
-use crate::history::{Expected, QUEUES, STORE, StoreWriter, TIME, open, read_all};
 use skylark_broker::Broker;
 use skylark_core::config::BrokerConfig;
 use skylark_core::ids::LoadId;
@@ -10,8 +9,9 @@ use skylark_core::output::Output;
 use skylark_core::retention::RetentionPolicy;
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_sim::disk::SimFs;
-use skylark_store::SavedTables;
-use skylark_store::{StoreCompletion, StoreRequest, Table};
+use skylark_store::{SavedTables, StoreCompletion, StoreRequest, Table};
+
+use crate::history::{Expected, QUEUES, STORE, StoreWriter, TIME, open, read_all};
 
 /// Returns a store whose process was killed, whose ConsumeQueue files are deleted, and whose disk is full.
 fn killed_on_full_disk() -> (SimFs, Expected) {

@@ -11,9 +11,8 @@ use skylark_core::time::Unix;
 use skylark_file_store::fs::{File, FileSystem};
 use skylark_file_store::{OpenedStore, Options, open};
 use skylark_sim::disk::SimFs;
-use skylark_store::SavedTables;
 use skylark_store::consume_queue::CqUnit;
-use skylark_store::{CacheMiss, ReadResult, Store, StoreCompletion, StoreRequest, Table};
+use skylark_store::{CacheMiss, ReadResult, SavedTables, Store, StoreCompletion, StoreRequest, Table};
 
 const STORE: &str = "store";
 const SEGMENT: u64 = 64 << 10;

@@ -4,9 +4,10 @@
 //! After the failure, each unflushed sector independently holds any of the contents that it has had since the last
 //! flush.
 
+use alloc::vec::Vec;
+
 use super::*;
 use crate::trailer;
-use alloc::vec::Vec;
 
 const SECTOR: usize = 512;
 const SEGMENT: u64 = 8192;

@@ -3,6 +3,12 @@
 mod crash;
 mod rebuild;
 
+use alloc::string::ToString;
+use alloc::vec;
+
+use skylark_core::ids::LoadId;
+use skylark_core::ordered::OrdMap;
+
 use super::*;
 use crate::commit_log::CommitLog;
 use crate::conformance::sample as record;
@@ -10,10 +16,6 @@ use crate::consume_queue::{CqUnit, OffsetRange, PAGE, UNIT};
 use crate::light::LightWrite;
 use crate::memory::MemoryStore;
 use crate::{Capacity, StoreCompletion, StoreRequest, StoreRequestKind};
-use alloc::string::ToString;
-use alloc::vec;
-use skylark_core::ids::LoadId;
-use skylark_core::ordered::OrdMap;
 
 /// An in-memory store whose bytes a test can corrupt.
 #[derive(Clone, Default)]

@@ -20,13 +20,13 @@ use skylark_admin::send_request;
 use skylark_core::wire::body::ClusterInfo;
 use skylark_core::wire::request::{Admin, Request};
 use skylark_core::wire::sign::Credentials;
+use skylark_tools::commands::admin::transport::Tcp;
 use skylark_tools::eprint_line;
+use skylark_tools::shutdown::ShutdownSignal;
+use skylark_tools::terminal::{CommandError, print_line};
 
 use crate::server::listen::Listener;
 use processes::{Endpoint, Processes};
-use skylark_tools::commands::admin::transport::Tcp;
-use skylark_tools::shutdown::ShutdownSignal;
-use skylark_tools::terminal::{CommandError, print_line};
 use topology::{Preset, Topology};
 
 /// Interval between checks of whether the cluster has formed.

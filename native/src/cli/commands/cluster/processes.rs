@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use skylark_core::settings::find;
 use skylark_core::wire::sign::Credentials;
 use skylark_tools::eprint_line;
+use skylark_tools::terminal::CommandError;
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
@@ -24,7 +25,6 @@ use super::topology::Topology;
 use crate::cli::settings;
 use crate::cli::token::load_token;
 use crate::server::reserved_port::ReservedPort;
-use skylark_tools::terminal::CommandError;
 
 /// Name of the file that lists the running processes.
 pub(crate) const STATE_FILE: &str = "cluster.json";

@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 use skylark_core::config::{BrokerConfig, SETTINGS};
 use skylark_core::settings::find;
 use skylark_core::wire::sign::Credentials;
+use skylark_tools::random::random_hex;
+use skylark_tools::terminal::CommandError;
 
 use super::topology::Topology;
 use crate::cli::settings::SettingsArgs;
 use crate::cli::settings::schema::NamesrvSchema;
 use crate::jwt::Verifier;
-use skylark_tools::random::random_hex;
-use skylark_tools::terminal::CommandError;
 
 const INNER_CREDENTIALS: &str = "innerClientAuthenticationCredentials";
 

@@ -8,10 +8,10 @@ use std::path::Path;
 use clap::ValueEnum;
 use skylark_core::config::SETTINGS;
 use skylark_core::settings::{nearest, properties};
+use skylark_core::text_encoding;
 
 use crate::cli::settings::file::{self, ParsedFile};
 use crate::cli::settings::schema::BrokerSchema;
-use skylark_core::text_encoding;
 
 /// Built-in cluster topologies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]

@@ -14,12 +14,12 @@ use rcgen::{
 };
 use skylark_client::internal::tls::read;
 use skylark_core::settings::is_host;
-
-use crate::cli::peers::list::{self, Host};
 use skylark_tools::args::cluster::DEFAULT_NAMESRV;
 use skylark_tools::args::paths;
 use skylark_tools::random::random_hex;
 use skylark_tools::terminal::{CommandError, print_line};
+
+use crate::cli::peers::list::{self, Host};
 
 const CA_DAYS: u32 = 3650;
 /// The longest validity that Apple's systems accept from a private CA.

@@ -9,7 +9,11 @@ use serde_json::json;
 use skylark_core::auth::AuthConfig;
 use skylark_core::config::{BrokerConfig, Role};
 use skylark_namesrv::NamesrvConfig;
+use skylark_tools::args::paths;
+use skylark_tools::commands::scope::{BrokerFilter, Scope, broker_names};
 use skylark_tools::eprint_line;
+use skylark_tools::terminal::table::Table;
+use skylark_tools::terminal::{CommandError, print_line};
 
 use crate::cli::cluster_access;
 use crate::cli::peers::Peers;
@@ -17,10 +21,6 @@ use crate::cli::settings::schema::{AnyBrokerSchema, NamesrvSchema, Schema};
 use crate::cli::settings::{Origin, Resolved, SettingsArgs};
 use crate::server::replication_port::check_port_conflict;
 use crate::tls::{Acceptor, Connector};
-use skylark_tools::args::paths;
-use skylark_tools::commands::scope::{BrokerFilter, Scope, broker_names};
-use skylark_tools::terminal::table::Table;
-use skylark_tools::terminal::{CommandError, print_line};
 
 /// Options for `skylark config`.
 #[derive(Debug, Args)]

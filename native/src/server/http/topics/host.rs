@@ -10,6 +10,7 @@ use skylark_core::ids::{Call, ConnAddrs};
 use skylark_core::time::Now;
 use skylark_core::wire::body::TopicRoute;
 use skylark_core::wire::request::Request;
+use skylark_file_store::{LogReader, OsFileSystem};
 use skylark_http::params::{StreamParams, Target};
 use skylark_http::upload::{self, UploadError};
 use skylark_http::{Caller, NotAccepted, Session, Shared};
@@ -20,7 +21,6 @@ use super::{BrokerTopics, FileBroker};
 use crate::server::acl::SharedAcl;
 use crate::server::http::peer::{Charge, Peer};
 use crate::server::session;
-use skylark_file_store::{LogReader, OsFileSystem};
 
 #[derive(Clone)]
 pub(in crate::server::http) struct Host {

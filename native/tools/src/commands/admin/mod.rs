@@ -12,6 +12,7 @@ use std::ffi::OsString;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use serde_json::Value;
 use skylark_admin::{COMMANDS, CommandOutput, CommandSpec, FLAGS, Invocation};
+use skylark_client::ClientConfig;
 use skylark_core::ordered::OrdMap;
 
 use crate::args::cluster::ClusterArgs;
@@ -20,7 +21,6 @@ use crate::args::time;
 use crate::terminal::confirm::Confirmation;
 use crate::terminal::table::{Cell, Table};
 use crate::terminal::{CommandError, escape};
-use skylark_client::ClientConfig;
 
 /// Help heading for the options that all admin commands share.
 const COMMON_HEADING: &str = "Common options";

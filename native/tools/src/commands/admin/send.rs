@@ -3,9 +3,9 @@
 use clap::Args;
 use serde_json::json;
 use skylark_admin::CommandOutput;
+use skylark_client::{MessageQueue, OutgoingMessage, Producer, SendOptions};
 
 use crate::terminal::CommandError;
-use skylark_client::{MessageQueue, OutgoingMessage, Producer, SendOptions};
 
 pub(super) const NAME: &str = "sendMessage";
 

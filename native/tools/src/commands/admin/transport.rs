@@ -7,16 +7,15 @@ use std::time::{Duration, Instant};
 
 use futures::future::LocalBoxFuture;
 use skylark_admin::{Exchange, Transport};
-use skylark_core::wire::codes::Code;
-use skylark_core::wire::frame::MAX_FRAME;
-use skylark_core::wire::front_door::{TUNNELED, tunnel_request};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-
-use crate::net::exchange::Parsed;
 use skylark_client::Connector;
 use skylark_client::internal::socket;
 use skylark_client::internal::socket::Socket;
-use skylark_core::wire::front_door::NOT_REGISTERED;
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::frame::MAX_FRAME;
+use skylark_core::wire::front_door::{NOT_REGISTERED, TUNNELED, tunnel_request};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use crate::net::exchange::Parsed;
 
 /// The time for which a request may make no progress. It exceeds the 10 s for which a broker waits when it forwards a
 /// request to a consumer, so that the broker's response arrives first.

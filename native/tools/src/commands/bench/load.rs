@@ -8,6 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::future::{join_all, try_join_all};
+use skylark_client::{
+    Client, ClientError, Code, Consumer, ConsumerEvent, ErrorKind, MessageQueue, OutgoingMessage, Producer,
+};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -17,9 +20,6 @@ use super::resources::Resources;
 use crate::bench::Schedule;
 use crate::shutdown::ShutdownSignal;
 use crate::terminal::{CommandError, escape, pluralize};
-use skylark_client::{
-    Client, ClientError, Code, Consumer, ConsumerEvent, ErrorKind, MessageQueue, OutgoingMessage, Producer,
-};
 
 /// The message property that holds the due time, in nanoseconds since the start of the run.
 const DUE_PROPERTY: &str = "BENCH_DUE";

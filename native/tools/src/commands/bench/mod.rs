@@ -14,6 +14,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use clap::Args;
+use skylark_client::{Client, ClientConfig};
 use skylark_core::record::MAX_BODY;
 
 use self::load::Load;
@@ -22,7 +23,6 @@ use crate::args::cluster::ClusterArgs;
 use crate::args::time;
 use crate::shutdown::ShutdownSignal;
 use crate::terminal::CommandError;
-use skylark_client::{Client, ClientConfig};
 
 const DEFAULT_DURATION: Duration = Duration::from_secs(10);
 /// Signals within this time count as one, because `timeout` signals both the process and its process group.

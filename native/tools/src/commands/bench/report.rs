@@ -6,14 +6,14 @@ use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
 use serde_json::{Map, Value, json};
+use skylark_client::{ClientError, ErrorKind, SendStatus};
+use skylark_core::ordered::OrdMap;
 
 use super::Bench;
 use super::resources::Resources;
 use crate::bench::Latencies;
 use crate::terminal::table::{Cell, Table, Tone};
 use crate::terminal::{CommandError, escape, pluralize, print_line};
-use skylark_client::{ClientError, ErrorKind, SendStatus};
-use skylark_core::ordered::OrdMap;
 
 const PERCENTILES: [(&str, f64); 5] = [("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99.9", 99.9), ("max", 100.0)];
 

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use skylark_client::{Client, Code, Credentials, ErrorKind, TopicConfig};
 use skylark_core::ordered::OrdMap;
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::request::{Admin, Body, Group, Namesrv, Request};
@@ -14,7 +15,6 @@ use super::Bench;
 use crate::commands::admin::transport::{Tcp, set_tls};
 use crate::commands::disk_watch;
 use crate::terminal::{CommandError, escape};
-use skylark_client::{Client, Code, Credentials, ErrorKind, TopicConfig};
 
 /// Maximum time for which a broker holds a pull of the benchmark's consumers.
 pub(super) const PULL_SUSPEND: Duration = Duration::from_secs(1);

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use skylark_admin::Invocation;
 use skylark_admin::operator::{Broker, parse_records};
 use skylark_bridge::Endpoint;
+use skylark_client::Connector;
 use skylark_core::ordered::OrdMap;
 use skylark_core::record::{Record, queue_offset};
 use skylark_core::wire::body::pop::ModeTable;
@@ -21,7 +22,6 @@ use super::{Result, concurrently};
 use crate::commands::admin::transport::KeepAlive;
 use crate::commands::scope::{Cluster, check_plan};
 use crate::terminal::{CommandError, pluralize};
-use skylark_client::Connector;
 
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// The bit of a topic's permission that allows pulls.

@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use skylark_admin::operator::{is_system_group, is_system_topic};
 use skylark_bridge::{MAX_LANES, Mapping};
+use skylark_client::internal::clock::Clock;
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::record::properties::{self, BRIDGE_VIA};
 use skylark_core::wire::body::placement::{LITE_SINCE, REPLACED_BROKERS, is_state_attribute};
@@ -24,7 +25,6 @@ use super::report::{Report, Risk, TopicRow};
 use super::{Migrate, Migration, Result, concurrently};
 use crate::commands::scope::check_complete;
 use crate::terminal::{CommandError, pluralize};
-use skylark_client::internal::clock::Clock;
 
 /// Bits of a topic's permission.
 const READ_WRITE: i32 = 6;

@@ -4,7 +4,6 @@
 
 use clap::ValueEnum;
 use serde_json::{Value, json};
-
 use skylark_core::ordered::{OrdMap, OrdSet};
 
 use super::index::Span;

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
 use skylark_admin::{Exchange, Transport};
+use skylark_client::Connector;
+use skylark_client::internal::socket;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::commands::admin::transport::{Tcp, is_tunneled};
-use skylark_client::Connector;
-use skylark_client::internal::socket;
 
 /// The admin transport with a shorter timeout.
 pub(super) struct TimedTransport {

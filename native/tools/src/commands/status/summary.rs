@@ -3,6 +3,7 @@
 
 use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use skylark_admin::Invocation;
 use skylark_admin::diagnosis::Failure;
 use skylark_admin::diagnosis::survey::{ReplicaSet, Survey};
 use skylark_admin::operator::{is_system_group, is_system_topic};
@@ -10,8 +11,6 @@ use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::wire::body::{BrokerData, ConsumeStats, OffsetTable, TopicConfigTable, TopicStats};
 use skylark_core::wire::json::Reader;
 use skylark_core::wire::request::{Admin, Request};
-
-use skylark_admin::Invocation;
 
 /// Maximum number of concurrent per-group requests to one broker.
 const CONCURRENCY: usize = 16;

@@ -9,9 +9,8 @@ use super::keep_order::KeepOrder;
 use super::show::{config_json, format_attributes, format_perm};
 use crate::commands::scope::{Scope, check_plan, not_found, print_notes, print_sentence};
 use crate::terminal::confirm::{Confirmation, can_ask};
-use crate::terminal::escape;
 use crate::terminal::table::{Cell, Table};
-use crate::terminal::{CommandError, pluralize};
+use crate::terminal::{CommandError, escape, pluralize};
 
 #[derive(Debug, Args)]
 pub(super) struct Extend {

@@ -13,6 +13,7 @@ use skylark_core::record::{DelayLevels, Record, SCHEDULE_TOPIC, TIMER_TOPIC};
 use skylark_core::wire::body::DelayTable;
 use skylark_core::wire::names::{RETRY_PREFIX, retried_topic};
 use skylark_core::wire::request::{Admin, Request};
+use skylark_file_store::apache_pops::{self, Pop, REVIVE_GROUP, REVIVE_PREFIX};
 use skylark_store::timer::TimerCheckpoint;
 
 use super::{Entry, HALF_TOPIC, Pending, Route, State};
@@ -21,7 +22,6 @@ use crate::commands::migrate::inventory::{Inventory, Master};
 use crate::commands::migrate::report::Risk;
 use crate::commands::scope::check_plan;
 use crate::terminal::CommandError;
-use skylark_file_store::apache_pops::{self, Pop, REVIVE_GROUP, REVIVE_PREFIX};
 
 /// Each message of this topic lists the offsets of resolved half messages.
 const OP_TOPIC: &str = "RMQ_SYS_TRANS_OP_HALF_TOPIC";

@@ -2,11 +2,11 @@
 
 use skylark_admin::operator::parse_records;
 use skylark_bridge::identity;
+use skylark_client::internal::clock::Clock;
 use skylark_core::ids::LogPos;
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::record::delay::TimerDeadline;
-use skylark_core::record::properties as p;
-use skylark_core::record::{NewRecord, Record};
+use skylark_core::record::{NewRecord, Record, properties as p};
 use skylark_core::wire::names::DRAIN_TOPIC;
 use skylark_core::wire::request::{Admin, Body, QueueRef, Request};
 
@@ -17,7 +17,6 @@ use crate::commands::migrate::plan::Plan;
 use crate::commands::migrate::report::{Report, Risk};
 use crate::commands::migrate::{Migration, Result};
 use crate::terminal::{CommandError, pluralize};
-use skylark_client::internal::clock::Clock;
 
 /// The property that names the migration that has moved a pending message.
 pub(in crate::commands::migrate) const MIGRATED_BY: &str = "MIGRATED_BY";
