@@ -52,18 +52,23 @@ pub(super) async fn list(cmd: &Invocation) -> Result<CommandOutput, CommandError
     Ok(CommandOutput::Table(columns, rows))
 }
 
-pub(super) async fn status(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
-    let mut by_broker = Map::new();
-    let masters = cmd.masters().await?;
-    let is_single = masters.len() == 1;
+/// Returns what `read` finds on the only target master, or else an object with an entry for each.
+async fn by_master(
+    cmd: &Invocation,
+    read: impl AsyncFn(&str) -> Result<Value, CommandError>,
+) -> Result<CommandOutput, CommandError> {
+    let (masters, mut by_broker) = (cmd.masters().await?, Map::new());
+    if let [(_, address)] = &masters[..] {
+        return read(address).await.map(CommandOutput::Value);
+    }
     for (name, address) in masters {
-        let runtime = runtime_info(cmd, &address).await?;
-        if is_single {
-            return Ok(CommandOutput::Value(Value::Object(runtime)));
-        }
-        by_broker.insert(name, Value::Object(runtime));
+        by_broker.insert(name, read(&address).await?);
     }
     Ok(CommandOutput::Value(Value::Object(by_broker)))
+}
+
+pub(super) async fn status(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
+    by_master(cmd, async |address| Ok(runtime_info(cmd, address).await?.into())).await
 }
 
 /// Parses `key=value` lines into a JSON object.
@@ -73,17 +78,7 @@ pub(super) fn properties(text: &str) -> Map<String, Value> {
 }
 
 pub(super) async fn broker_config(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
-    let mut by_broker = Map::new();
-    let masters = cmd.masters().await?;
-    let is_single = masters.len() == 1;
-    for (name, address) in masters {
-        let settings = properties(&cmd.request(&address, &Request::Admin(Admin::Config)).await?.text());
-        if is_single {
-            return Ok(CommandOutput::Value(Value::Object(settings)));
-        }
-        by_broker.insert(name, Value::Object(settings));
-    }
-    Ok(CommandOutput::Value(Value::Object(by_broker)))
+    by_master(cmd, async |address| cmd.broker_settings(address).await).await
 }
 
 pub(super) async fn update_broker_config(cmd: &Invocation) -> Result<CommandOutput, CommandError> {

@@ -8,16 +8,14 @@
 
 use std::cell::Cell;
 
-use serde_json::Value;
 use skylark_core::ordered::OrdSet;
-use skylark_core::sorted::sort;
+use skylark_core::wire::body::BrokerData;
 use skylark_core::wire::body::catalog::{CatalogStatus, Kind};
-use skylark_core::wire::body::{BrokerData, ClusterInfo};
 use skylark_core::wire::codes::Code;
-use skylark_core::wire::request::{Admin, Auth, Namesrv, Request};
+use skylark_core::wire::request::{Auth, Namesrv, Request};
 
 use crate::catalog::CatalogView;
-use crate::cluster::properties;
+use crate::discovery::{Departed, is_raft_node};
 use crate::{CommandError, Invocation, no_brokers, pluralize};
 
 /// A server that must receive a change.
@@ -46,10 +44,8 @@ pub(crate) struct FanOut {
     pub other_masters: Vec<(String, String)>,
     /// The name of each server that the change has missed, with the reason.
     missed: Vec<(String, CommandError)>,
-    /// The NameServers that responded.
-    pub namesrvs: Vec<String>,
-    /// The NameServers that did not respond or refused the request.
-    pub failed_namesrvs: Vec<(String, CommandError)>,
+    namesrvs: Vec<String>,
+    failed_namesrvs: Vec<(String, CommandError)>,
     catalog: Option<CatalogView>,
     /// The addresses of the targets that change the catalog.
     writers: Vec<String>,
@@ -67,9 +63,10 @@ impl FanOut {
             fan_out.targets.push(Target { name: address.into(), address: address.into() });
             return Ok(fan_out);
         }
-        let cluster = cmd.get("clusterName");
-        let (selected, others): (Vec<_>, Vec<_>) = (fan_out.registered_brokers(cmd).await?.into_iter())
-            .partition(|broker| cluster.is_none_or(|cluster| broker.cluster == cluster));
+        let (cluster, registry) = (cmd.get("clusterName"), cmd.registry().await?);
+        (fan_out.namesrvs, fan_out.failed_namesrvs) = (registry.namesrvs, registry.failed_namesrvs);
+        let (selected, others): (Vec<_>, Vec<_>) =
+            (registry.brokers.into_iter()).partition(|broker| cluster.is_none_or(|cluster| broker.cluster == cluster));
         if selected.is_empty() {
             return Err(no_brokers(cluster));
         }
@@ -83,51 +80,15 @@ impl FanOut {
         }
         let mut known: OrdSet<String> = selected.into_iter().chain(others).map(|broker| broker.name).collect();
         for namesrv in fan_out.namesrvs.clone() {
-            // Apache's NameServer does not remember stopped brokers.
             let response = cmd.request(&namesrv, &Request::Namesrv(Namesrv::Departed)).await;
-            let Ok(Value::Array(departed)) = response.and_then(|response| response.json()) else { continue };
-            let departed = departed.iter().filter(|broker| cluster.is_none_or(|cluster| broker["cluster"] == cluster));
-            for name in departed.filter_map(|broker| broker["name"].as_str()) {
-                if known.insert(name.into()) {
+            for replica in response.and_then(|response| Departed::parse(&response)).unwrap_or_default() {
+                if replica.is_in(cluster) && known.insert(replica.name.clone()) {
                     let reason = "it is down; start it, or retire it with `skylark retire`";
-                    fan_out.miss(name.into(), CommandError::Failed(reason.into()));
+                    fan_out.miss(replica.name, CommandError::Failed(reason.into()));
                 }
             }
         }
         Ok(fan_out)
-    }
-
-    /// Merges the brokers of all NameServers, because a restarted NameServer may not know every broker yet.
-    pub(crate) async fn registered_brokers(&mut self, cmd: &Invocation) -> Result<Vec<BrokerData>, CommandError> {
-        let mut brokers: Vec<BrokerData> = Vec::new();
-        for namesrv in &cmd.namesrvs {
-            let response = cmd.request(namesrv, &Request::ClusterInfo).await;
-            let (info, behind_door) = match response.and_then(|it| Ok((ClusterInfo::decode(&it.body)?, it.field))) {
-                Ok(found) => found,
-                Err(error) => {
-                    self.failed_namesrvs.push((namesrv.clone(), error));
-                    continue;
-                }
-            };
-            self.namesrvs.extend(behind_door.as_ref().unwrap_or(namesrv).split(';').map(String::from));
-            for broker in info.brokers {
-                let Some(known) = brokers.iter_mut().find(|known| known.name == broker.name) else {
-                    brokers.push(broker);
-                    continue;
-                };
-                for (id, address) in broker.addresses {
-                    if known.addresses.iter().all(|known| known.0 != id && known.1 != address) {
-                        known.addresses.push((id, address));
-                    }
-                }
-                sort(&mut known.addresses);
-            }
-        }
-        if !self.namesrvs.is_empty() {
-            return Ok(brokers);
-        }
-        let no_address = || CommandError::Usage("no NameServer address; pass one with -n".into());
-        Err(self.failed_namesrvs.pop().map_or_else(no_address, |(_, error)| error))
     }
 
     /// Adds the brokers that share one broker name, and records those that should be registered but are not.
@@ -135,11 +96,8 @@ impl FanOut {
         let name = &broker.name;
         let Some((_, first)) = broker.addresses.first() else { return };
         // If the settings cannot be read, every registered broker is a target, which is also correct for a Raft group.
-        let response = cmd.request(first, &Request::Admin(Admin::Config)).await;
-        let settings = response.map(|response| properties(&response.text())).unwrap_or_default();
-        let setting = |key: &str| settings.get(key).and_then(Value::as_str);
-        // Only Skylark has `haSlaves`. Apache's DLedger groups replicate neither users nor settings.
-        let is_raft = setting("enableDLegerCommitLog") == Some("true") && setting("haSlaves").is_some();
+        let settings = cmd.broker_settings(first).await.unwrap_or_default();
+        let is_raft = is_raft_node(&settings);
         for (id, address) in broker.addresses.iter().filter(|(id, _)| *id == 0 || !is_raft) {
             let name = if *id == 0 { name.clone() } else { format!("{name} slave {id}") };
             self.targets.push(Target { name, address: address.clone() });
@@ -153,7 +111,7 @@ impl FanOut {
             self.miss(name.clone(), CommandError::Failed(reason.into()));
         } else if !is_raft {
             // NameServers drop a slave as soon as it stops, so only the master's settings reveal that it exists.
-            let listed = setting("haSlaves").unwrap_or_default();
+            let listed = settings["haSlaves"].as_str().unwrap_or_default();
             let registered = broker.addresses.len() - 1;
             if registered < expected_slaves(listed) {
                 let reason = format!(

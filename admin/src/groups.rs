@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use skylark_core::ordered::OrdSet;
 use skylark_core::wire::body::pop::{ConsumeMode, RequestMode};
-use skylark_core::wire::body::{ConsumeStats, GroupConfig, GroupTable, TopicList, queue_offsets};
+use skylark_core::wire::body::{GroupConfig, queue_offsets};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::RETRY_PREFIX;
 use skylark_core::wire::request::{Admin, Body, Group, Pop, Request};
@@ -80,13 +80,14 @@ pub(super) async fn config(cmd: &Invocation) -> Result<CommandOutput, CommandErr
     for (name, address) in cmd.masters().await? {
         // A broker creates a missing group when its config is requested by name. To avoid that, search the list of all
         // groups, unless the user lacks permission to read the list.
-        let list_response = cmd.request_raw(&address, &Request::Group(Group::Configs)).await?;
-        let config = if list_response.code == Code::NO_PERMISSION {
-            Some(cmd.request(&address, &Request::Group(Group::Config { group })).await?.json()?)
-        } else {
-            let groups = GroupTable::decode(&list_response.into_result()?.body)?.groups;
-            let config = groups.iter().find(|config| config.name == group).map(GroupConfig::encode);
-            config.map(|config| serde_json::from_slice::<Value>(&config)).transpose()?
+        let config = match cmd.group_configs(&address).await {
+            Err(CommandError::Refused(Code::NO_PERMISSION, _)) => {
+                Some(cmd.request(&address, &Request::Group(Group::Config { group })).await?.json()?)
+            }
+            groups => {
+                let config = groups?.iter().find(|config| config.name == group).map(GroupConfig::encode);
+                config.map(|config| serde_json::from_slice::<Value>(&config)).transpose()?
+            }
         };
         if let Some(mut config) = config {
             config["broker"] = json!(name);
@@ -99,21 +100,11 @@ pub(super) async fn config(cmd: &Invocation) -> Result<CommandOutput, CommandErr
     Ok(CommandOutput::Value(json!(configs)))
 }
 
-async fn stats(
-    cmd: &Invocation,
-    address: &str,
-    group: &str,
-    topic: Option<&str>,
-) -> Result<ConsumeStats, CommandError> {
-    let response = cmd.request(address, &Request::ConsumeStats { group, topic, topics: None }).await?;
-    Ok(ConsumeStats::decode(&response.body)?)
-}
-
 pub(super) async fn progress(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     if let Some(group) = cmd.get("groupName") {
         let mut rows = Vec::new();
         for (_, address) in brokers(cmd, group).await? {
-            for (queue, entry) in stats(cmd, &address, group, cmd.get("topicName")).await?.queues {
+            for (queue, entry) in cmd.consume_stats(&address, group, cmd.get("topicName")).await?.queues {
                 rows.push(vec![
                     json!(queue.topic),
                     json!(queue.broker),
@@ -129,7 +120,7 @@ pub(super) async fn progress(cmd: &Invocation) -> Result<CommandOutput, CommandE
         let columns = &["topic", "broker", "queue", "brokerOffset", "groupOffset", "behind", "inFlight", "lastTime"];
         return Ok(CommandOutput::Table(columns, rows));
     }
-    let topics = TopicList::decode(&cmd.request_namesrv(&Request::TopicList).await?.body)?.topics;
+    let topics = cmd.topic_names().await?;
     let groups: OrdSet<&str> = topics.iter().filter_map(|topic| topic.strip_prefix(RETRY_PREFIX)).collect();
     let mut rows = Vec::new();
     for group in groups {
@@ -140,7 +131,7 @@ pub(super) async fn progress(cmd: &Invocation) -> Result<CommandOutput, CommandE
                 clients.extend(members(&group_info).iter().map(|entry| entry["clientId"].to_string()));
                 message_model = group_info["messageModel"].clone();
             }
-            let stats = stats(cmd, &address, group, None).await?;
+            let stats = cmd.consume_stats(&address, group, None).await?;
             tps += stats.consume_tps;
             lag += stats.queues.iter().map(|(_, entry)| entry.broker - entry.consumer).sum::<i64>();
         }
@@ -155,7 +146,7 @@ pub(super) async fn broker_stats(cmd: &Invocation) -> Result<CommandOutput, Comm
     let table = skylark_core::wire::body::OffsetTable::decode(&response.body)?;
     let mut rows = Vec::new();
     for entry in table.entries {
-        for (queue, offsets) in stats(cmd, address, &entry.group, Some(&entry.topic)).await?.queues {
+        for (queue, offsets) in cmd.consume_stats(address, &entry.group, Some(&entry.topic)).await?.queues {
             rows.push(vec![
                 json!(entry.topic),
                 json!(entry.group),

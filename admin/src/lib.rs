@@ -11,6 +11,7 @@ mod catalog;
 mod cluster;
 mod commands;
 pub mod diagnosis;
+mod discovery;
 mod fan_out;
 mod groups;
 mod history;
@@ -18,6 +19,7 @@ pub mod json;
 mod lite;
 mod messages;
 pub mod operator;
+mod reads;
 pub mod settings_file;
 pub mod topic_attributes;
 mod topics;
@@ -29,16 +31,16 @@ use std::fmt;
 use std::rc::Rc;
 use std::str::FromStr;
 
-pub use catalog::CatalogView;
-pub use commands::{COMMANDS, CommandSpec, FLAGS, Flag};
-pub use fan_out::expected_slaves;
 use serde_json::{Map, Value, json};
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::wire::WireError;
-use skylark_core::wire::body::{BrokerData, ClusterInfo, placement};
 use skylark_core::wire::codes::Code;
-use skylark_core::wire::request::{Namesrv, Request};
+use skylark_core::wire::request::Request;
 use skylark_core::wire::sign::Credentials;
+
+pub use catalog::CatalogView;
+pub use commands::{COMMANDS, CommandSpec, FLAGS, Flag};
+pub use fan_out::expected_slaves;
 pub use transport::{AdminResponse, Exchange, Transport, send_request};
 
 /// The reason a command failed, with an error message for the user.
@@ -332,72 +334,6 @@ impl Invocation {
             return Ok(None);
         }
         self.request_raw(address, request).await?.into_result().map(Some)
-    }
-
-    async fn clusters(&self) -> Result<ClusterInfo, CommandError> {
-        let response = self.request_namesrv(&Request::ClusterInfo).await?;
-        ClusterInfo::decode(&response.body).map_err(Into::into)
-    }
-
-    /// Returns the name and address of each target master: the broker given by `-b`, the masters of the cluster given
-    /// by `-c`, or else all masters.
-    async fn masters(&self) -> Result<Vec<(String, String)>, CommandError> {
-        if let Some(address) = self.get("brokerAddr").or_else(|| self.get("broker")) {
-            return Ok(vec![(address.to_owned(), address.to_owned())]);
-        }
-        let cluster_filter = self.get("clusterName").or_else(|| self.get("cluster"));
-        let info = self.clusters().await?;
-        let brokers =
-            info.brokers.iter().filter(|broker| cluster_filter.is_none_or(|cluster| broker.cluster == cluster));
-        let masters: Vec<_> = brokers
-            .filter_map(|broker| broker.master().map(|address| (broker.name.clone(), address.to_owned())))
-            .collect();
-        if masters.is_empty() {
-            return Err(no_brokers(cluster_filter));
-        }
-        let registered =
-            info.brokers.iter().filter(|broker| cluster_filter.is_none_or(|cluster| broker.cluster == cluster));
-        let departed = self.departed(cluster_filter).await;
-        self.note_absent(&mut registered.map(|broker| &broker.name).chain(&departed), &masters);
-        Ok(masters)
-    }
-
-    /// Returns the name and address of each master that hosts the topic.
-    async fn topic_masters(&self, topic: &str) -> Result<Vec<(String, String)>, CommandError> {
-        self.topic_brokers(topic, BrokerData::master).await
-    }
-
-    /// Returns the name of each broker that hosts `topic`, with the address that `pick` selects.
-    async fn topic_brokers(
-        &self,
-        topic: &str,
-        pick: fn(&BrokerData) -> Option<&str>,
-    ) -> Result<Vec<(String, String)>, CommandError> {
-        let response = self.request_namesrv(&Request::Route { topic, standard_json: true, zone: None }).await?;
-        let route = placement::decode_route(&response.body)?;
-        let brokers: Vec<_> =
-            route.brokers.iter().filter_map(|broker| Some((broker.name.clone(), pick(broker)?.to_owned()))).collect();
-        self.note_absent(&mut route.queues.iter().map(|queues| &queues.broker), &brokers);
-        Ok(brokers)
-    }
-
-    /// Returns the broker names of which a replica has left and is not retired. Apache's NameServer reports none.
-    async fn departed(&self, cluster: Option<&str>) -> Vec<String> {
-        let response = self.request_namesrv(&Request::Namesrv(Namesrv::Departed)).await;
-        let departed = response.and_then(|response| response.json()).unwrap_or_default();
-        let own =
-            departed.as_array().into_iter().flatten().filter(|it| cluster.is_none_or(|name| it["cluster"] == name));
-        own.filter_map(|broker| broker["name"].as_str()).map(String::from).collect()
-    }
-
-    /// Warns once about each of the `known` brokers that is not among those that a command has `reached`.
-    fn note_absent(&self, known: &mut dyn Iterator<Item = &String>, reached: &[(String, String)]) {
-        for name in known.filter(|name| reached.iter().all(|(other, _)| other != *name)) {
-            let note = format!("warning: broker {name} is down, so the result omits it");
-            if !self.notes.borrow().contains(&note) {
-                self.note(note);
-            }
-        }
     }
 
     fn note(&self, message: impl Into<String>) {

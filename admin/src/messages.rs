@@ -5,8 +5,9 @@ use skylark_core::record::{Record, properties};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::BrokerData;
 use skylark_core::wire::id::{offset_id, parse_offset_id};
-use skylark_core::wire::request::{PullMessage, QueryMessage, Request, pull_flag};
+use skylark_core::wire::request::{QueryMessage, QueueRef, Request};
 
+use super::reads::{parse_records, pull_request};
 use super::{CommandError, CommandOutput, Invocation};
 
 fn record_to_json(record: &Record<'_>) -> Value {
@@ -31,16 +32,8 @@ fn record_to_json(record: &Record<'_>) -> Value {
 }
 
 /// Decodes all records in a response body.
-fn decode_records(mut bytes: &[u8]) -> Result<Vec<Value>, CommandError> {
-    let mut messages = Vec::new();
-    while !bytes.is_empty() {
-        let (record, _) = Record::parse(bytes).map_err(|error| {
-            CommandError::Failed(format!("the response contains an invalid message record: {error:?}"))
-        })?;
-        bytes = &bytes[record.size()..];
-        messages.push(record_to_json(&record));
-    }
-    Ok(messages)
+fn decode_records(bytes: &[u8]) -> Result<Vec<Value>, CommandError> {
+    Ok(parse_records(bytes)?.iter().map(record_to_json).collect())
 }
 
 pub(super) async fn by_id(cmd: &Invocation, offset_ids: bool) -> Result<CommandOutput, CommandError> {
@@ -104,30 +97,11 @@ pub(super) async fn by_offset(cmd: &Invocation) -> Result<CommandOutput, Command
             "broker {broker} does not host topic {topic}; list its brokers with topicRoute"
         )));
     };
-    let pull = PullMessage {
-        group: "TOOLS_CONSUMER",
-        topic,
-        queue_id,
-        offset,
-        max: 1,
-        max_bytes: None,
-        sys_flag: pull_flag::SUBSCRIPTION,
-        commit_offset: 0,
-        suspend_ms: 0,
-        subscription: Some("*"),
-        sub_version: 0,
-        last_read: None,
-        expression_type: None,
-        lite: None,
-    };
-    let response = cmd.request_raw(address, &Request::Pull(pull)).await?;
+    let response = cmd.request_raw(address, &pull_request(QueueRef { topic, queue_id }, offset, 1)).await?;
     let not_found = || {
         CommandError::Failed(format!(
             "no message at offset {offset} in queue {queue_id} of topic {topic}; check the offset range with topicStatus"
         ))
     };
-    if response.body.is_empty() {
-        return Err(not_found());
-    }
     decode_records(&response.body)?.into_iter().next().map(CommandOutput::Value).ok_or_else(not_found)
 }

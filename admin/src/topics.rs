@@ -3,15 +3,15 @@
 use serde_json::{Value, json};
 use skylark_core::ordered::OrdSet;
 use skylark_core::time::Unix;
-use skylark_core::wire::body::{ConsumeStats, TopicConfigTable, TopicList, TopicRoute, TopicStats};
+use skylark_core::wire::body::TopicRoute;
 use skylark_core::wire::request::{Admin, Boundary, Namesrv, QueueRef, Request};
 use skylark_core::wire::types::TopicConfig;
 
+use super::reads::route_request;
 use super::{CommandError, CommandOutput, Invocation, pluralize, unreadable_queues_warning};
 
 async fn names(cmd: &Invocation) -> Result<Vec<String>, CommandError> {
-    let response = cmd.request_namesrv(&Request::TopicList).await?;
-    let mut topics = TopicList::decode(&response.body)?.topics;
+    let mut topics = cmd.topic_names().await?;
     topics.sort();
     Ok(topics)
 }
@@ -24,8 +24,7 @@ async fn groups(cmd: &Invocation, address: &str, topic: &str) -> Result<Vec<Stri
 }
 
 async fn route_of(cmd: &Invocation, topic: &str) -> Result<TopicRoute, CommandError> {
-    let response = cmd.request_namesrv(&Request::Route { topic, standard_json: true, zone: None }).await?;
-    Ok(TopicRoute::decode(&response.body)?)
+    Ok(TopicRoute::decode(&cmd.request_namesrv(&route_request(topic)).await?.body)?)
 }
 
 pub(super) async fn list(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
@@ -78,8 +77,7 @@ pub(super) async fn status(cmd: &Invocation) -> Result<CommandOutput, CommandErr
     let timestamp = cmd.get("timestamp").map(|_| cmd.parsed("timestamp", 0)).transpose()?;
     let mut rows = Vec::new();
     for (_, address) in cmd.topic_masters(topic).await? {
-        let stats = TopicStats::decode(&cmd.request(&address, &Request::TopicStats { topic }).await?.body)?;
-        for (queue, range) in stats.queues {
+        for (queue, range) in cmd.topic_stats(&address, topic).await?.queues {
             let mut row = vec![
                 json!(queue.broker),
                 json!(queue.queue_id),
@@ -122,8 +120,7 @@ async fn apply_config(cmd: &Invocation, config: TopicConfig) -> Result<CommandOu
     let (masters, mut unreadable) = (cmd.masters().await?, Vec::new());
     for (_, address) in &masters {
         // A user who may update a topic may lack the permission to read its stats.
-        let stats = cmd.request(address, &Request::TopicStats { topic: &config.name }).await;
-        if let Some(stats) = stats.ok().and_then(|stats| TopicStats::decode(&stats.body).ok()) {
+        if let Ok(stats) = cmd.topic_stats(address, &config.name).await {
             let removed = stats.queues.iter().filter(|(queue, _)| queue.queue_id >= config.read_queues);
             unreadable.extend(removed.map(|(_, range)| range.max.saturating_sub(range.min).max(0) as u64));
         }
@@ -145,8 +142,7 @@ pub(super) async fn update_perm(cmd: &Invocation) -> Result<CommandOutput, Comma
     let (topic, perm) = (cmd.require("topic")?, cmd.parsed("perm", 6)?);
     let mut changed = 0;
     for (_, address) in cmd.masters().await? {
-        let table = TopicConfigTable::decode(&cmd.request(&address, &Request::TopicConfigs).await?.body)?;
-        if let Some(config) = table.topics.into_iter().find(|config| config.name == topic) {
+        if let Some(config) = cmd.topic_configs(&address).await?.into_iter().find(|config| config.name == topic) {
             let config = TopicConfig { perm, ..config };
             cmd.send_change(&address, &Request::UpdateTopic { config }).await?;
             changed += 1;
@@ -200,8 +196,7 @@ pub(super) async fn stats_all(cmd: &Invocation) -> Result<CommandOutput, Command
             for group in groups {
                 let key = format!("{topic}@{group}");
                 let [out, out_day] = statistic(cmd, &address, "GROUP_GET_NUMS", &key).await?;
-                let request = Request::ConsumeStats { group: &group, topic: Some(topic), topics: None };
-                let stats = ConsumeStats::decode(&cmd.request(&address, &request).await?.body)?;
+                let stats = cmd.consume_stats(&address, &group, Some(topic)).await?;
                 let lag: i64 = stats.queues.iter().map(|(_, offsets)| offsets.broker - offsets.consumer).sum();
                 rows.push(vec![json!(topic), json!(group), json!(lag), tps.clone(), out, day.clone(), out_day]);
             }

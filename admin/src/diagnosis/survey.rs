@@ -5,8 +5,6 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::operator::join_all;
-use crate::operator::{Comparison, EdgeState};
 use futures::future::{join, join3};
 use serde_json::Value;
 use skylark_core::ordered::{OrdMap, OrdSet};
@@ -22,6 +20,9 @@ use super::differences;
 use super::groups::{self, GroupSurvey};
 use super::probe::Failure;
 use crate::Invocation;
+use crate::discovery::Departed;
+use crate::operator::{Comparison, EdgeState, join_all};
+use crate::reads::route_request;
 
 /// Time for a registration that is in progress to reach every NameServer.
 const REGISTRATION_DELAY: Duration = Duration::from_millis(500);
@@ -173,12 +174,8 @@ async fn remembered_brokers(cmd: &Invocation, address: &str) -> Vec<Expected> {
     let ask = async |request| cmd.probe(address, Request::Namesrv(request)).await.ok();
     let (departed, homes) =
         join(ask(NamesrvRequest::Departed), ask(NamesrvRequest::ListKv { namespace: placement::HOMES })).await;
-    let departed = departed.and_then(|response| response.json().ok()).unwrap_or_default();
-    let departed = departed
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(|broker| broker["name"].as_str().zip(broker["address"].as_str()));
+    let departed = departed.and_then(|response| Departed::parse(&response).ok()).unwrap_or_default();
+    let departed = departed.iter().map(|replica| (&*replica.name, &*replica.address));
     let homes = homes.and_then(|response| KeyValues::decode(&response.body).ok());
     let homes = homes.iter().flat_map(|homes| &homes.entries).filter_map(|(_, home)| placement::parse_home(home));
     departed
@@ -226,8 +223,7 @@ async fn ask_broker(cmd: &Invocation, address: &str) -> Result<Details, Failure>
 /// because the user may lack permission for that topic.
 async fn is_read_only(cmd: &Invocation, namesrvs: &[Namesrv], name: &str) -> bool {
     let lookups = namesrvs.iter().filter(|namesrv| namesrv.brokers.is_ok()).map(async |namesrv| {
-        let request = Request::Route { topic: name, standard_json: true, zone: None };
-        TopicRoute::decode(&cmd.probe(&namesrv.address, request).await.ok()?.body).ok()
+        TopicRoute::decode(&cmd.probe(&namesrv.address, route_request(name)).await.ok()?.body).ok()
     });
     let mut queues = join_all(lookups).await.into_iter().flatten().flat_map(|route| route.queues);
     queues.any(|queues| queues.broker == name && queues.perm & (READ | WRITE) == READ)

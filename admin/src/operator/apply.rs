@@ -4,13 +4,12 @@
 //! - Anything that the file does not list stays as it is, including revocations.
 //! - An existing topic keeps its brokers and queues, because changing them would reorder or hide messages.
 
-use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::request::{Auth, Request};
 use skylark_core::wire::sign::Credentials;
 
 use super::definitions::{Definitions, GroupDefinition, Policy, TopicDefinition, UserDefinition};
 use super::{
-    Cluster, Failure, PermissionChange, Result, TopicChange, User, changed_attributes, merge_attributes,
+    Cluster, Failure, GroupChange, PermissionChange, Result, TopicChange, User, changed_attributes,
     retains_dead_letters,
 };
 use crate::transport::Isolated;
@@ -82,10 +81,7 @@ impl Cluster {
         &self,
         GroupDefinition { name, retries, attributes }: &GroupDefinition,
     ) -> Result<Option<String>> {
-        let change = |config: &mut GroupConfig| {
-            config.retry_max = retries.unwrap_or(config.retry_max);
-            config.attributes = merge_attributes(&config.attributes, attributes);
-        };
+        let change = GroupChange { retry_max: *retries, attributes: attributes.clone(), ..GroupChange::default() };
         let plan = self.plan_group_change(name, &change, true).await;
         self.check_failures()?;
         if plan.iter().all(|update| update.before.as_ref() == Some(&update.after)) {

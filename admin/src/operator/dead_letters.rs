@@ -14,17 +14,13 @@ use skylark_core::record::properties::{self, ORIGIN_MESSAGE_ID, RETRY_TOPIC, UNI
 use skylark_core::record::{MAX_BODY, Record, sys_flag};
 use skylark_core::sorted::sort;
 use skylark_core::time::Unix;
-use skylark_core::wire::body::TopicList;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::id::offset_id;
-use skylark_core::wire::names::RESEND_LOG;
-use skylark_core::wire::names::TOOLS_GROUP;
-use skylark_core::wire::names::retried_topic;
+use skylark_core::wire::names::{RESEND_LOG, TOOLS_GROUP, retried_topic};
 use skylark_core::wire::request::{QueueRef, Request, SendMessage};
 
-use super::messages::parse_records;
 use super::topic::new_topic;
-use super::{Broker, Cluster, DLQ_PREFIX, Result, join_all};
+use super::{Broker, Cluster, DLQ_PREFIX, Result, join_all, parse_records};
 use crate::CommandError;
 
 /// The number of dead-letter topics that are read concurrently on one broker.
@@ -193,7 +189,7 @@ impl Cluster {
     /// Returns the nonempty dead-letter queues of all groups, for callers that poll. It takes the topic names from a
     /// NameServer, which sends far less data than the brokers' topic tables, but learns of a new topic slightly later.
     pub async fn routed_dead_letter_queues(&self) -> Result<Vec<DeadLetterQueue>> {
-        let topics = TopicList::decode(&self.cmd.request_namesrv(&Request::TopicList).await?.body)?.topics;
+        let topics = self.cmd.topic_names().await?;
         Ok(self.dead_letter_queues_in(&topics).await)
     }
 

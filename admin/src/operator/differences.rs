@@ -8,9 +8,8 @@ use std::fmt;
 
 use serde_json::Value;
 use skylark_core::ordered::{OrdMap, OrdSet};
-use skylark_core::wire::body::{GroupConfig, GroupTable, TopicConfigTable};
+use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, HOLD_ATTRIBUTE, held_topics, is_system_group};
-use skylark_core::wire::request::{Group, Request};
 use skylark_core::wire::types::TopicConfig;
 
 use super::topic::settings_of;
@@ -127,14 +126,13 @@ impl Invocation {
     }
 
     async fn read_topics(&self, server: &Server) -> Result<OrdMap<String, TopicConfig>> {
-        let all = TopicConfigTable::decode(&self.request(&server.address, &Request::TopicConfigs).await?.body)?.topics;
+        let all = self.topic_configs(&server.address).await?;
         let topics = all.into_iter().filter(|topic| !is_system_topic(&topic.name, &[]));
         Ok(topics.map(|topic| (topic.name.clone(), settings_of(topic))).collect())
     }
 
     async fn read_groups(&self, server: &Server) -> Result<OrdMap<String, GroupConfig>> {
-        let all =
-            GroupTable::decode(&self.request(&server.address, &Request::Group(Group::Configs)).await?.body)?.groups;
+        let all = self.group_configs(&server.address).await?;
         // A bridge configures its group for each broker.
         let groups =
             all.into_iter().filter(|it| !is_system_group(&it.name) && !it.name.starts_with(BRIDGE_GROUP_PREFIX));

@@ -5,11 +5,10 @@ use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::wire::body::bridge::{BridgeState, BridgeStatus};
 use skylark_core::wire::body::catalog::Kind;
 use skylark_core::wire::body::lite::LiteGroupInfo;
-use skylark_core::wire::body::{ConsumeOffset, ConsumeStats, GroupConfig, GroupTable, QueueStats, queue_offsets};
+use skylark_core::wire::body::{ConsumeOffset, ConsumeStats, GroupConfig, QueueStats, queue_offsets};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::light::LiteTopic;
-use skylark_core::wire::names::retried_topic;
-use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, is_system_group};
+use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, is_system_group, retried_topic};
 use skylark_core::wire::request::{Admin, Group, Lite, QueueRef, Request};
 
 use super::{Broker, Cluster, DLQ_PREFIX, RETRY_PREFIX, Result, join_all};
@@ -86,6 +85,11 @@ impl Member {
 impl QueueLag {
     pub fn lag(&self) -> u64 {
         (self.offsets.broker - self.offsets.consumer).max(0) as u64
+    }
+
+    /// Returns the number of messages that consumers have pulled and not committed.
+    pub fn in_flight(&self) -> i64 {
+        (self.offsets.pull - self.offsets.consumer).max(0)
     }
 
     pub fn is_retry(&self) -> bool {
@@ -203,7 +207,7 @@ impl Cluster {
     }
 
     pub(super) async fn group_configs(&self, broker: &Broker) -> Result<Vec<GroupConfig>> {
-        Ok(GroupTable::decode(&self.request(broker, &Request::Group(Group::Configs)).await?.body)?.groups)
+        self.cmd.group_configs(&broker.address).await
     }
 
     /// Returns a group's position in each queue of a topic.

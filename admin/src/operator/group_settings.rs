@@ -3,11 +3,46 @@
 
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::body::catalog::{Kind, Text};
+use skylark_core::wire::body::retry_policy::RetryPolicy;
 use skylark_core::wire::request::{Body, Group, Request};
 
 use super::catalog::CATALOG;
-use super::{Broker, Cluster, Result, changed_attributes};
+use super::{Broker, Cluster, Result, changed_attributes, merge_attributes};
 use crate::signed_attributes;
+
+/// The settings to change. `None` keeps a setting, or gives a new group the default.
+#[derive(Clone, Debug, Default)]
+pub struct GroupChange {
+    pub consume_enable: Option<bool>,
+    pub broadcast_enable: Option<bool>,
+    pub orderly: Option<bool>,
+    pub retry_max: Option<i32>,
+    pub retry_policy: Option<RetryPolicy>,
+    pub retry_queues: Option<i32>,
+    pub consume_timeout_minute: Option<i32>,
+    /// The attributes to set. An empty value removes an attribute.
+    pub attributes: Vec<(String, String)>,
+}
+
+impl GroupChange {
+    /// Returns `config` with the change applied.
+    pub fn apply(&self, config: &GroupConfig) -> GroupConfig {
+        // Keep the stored JSON if it describes the same policy, so that the group counts as unchanged.
+        let policy =
+            self.retry_policy.as_ref().filter(|new| RetryPolicy::parse(&config.retry_policy).as_ref() != Ok(new));
+        GroupConfig {
+            consume_enable: self.consume_enable.unwrap_or(config.consume_enable),
+            broadcast_enable: self.broadcast_enable.unwrap_or(config.broadcast_enable),
+            orderly: self.orderly.unwrap_or(config.orderly),
+            retry_max: self.retry_max.unwrap_or(config.retry_max),
+            retry_policy: policy.map_or_else(|| config.retry_policy.clone(), RetryPolicy::encode),
+            retry_queues: self.retry_queues.unwrap_or(config.retry_queues),
+            consume_timeout_minute: self.consume_timeout_minute.unwrap_or(config.consume_timeout_minute),
+            attributes: merge_attributes(&config.attributes, &self.attributes),
+            ..config.clone()
+        }
+    }
+}
 
 /// The planned change of a consumer group on one broker.
 #[derive(Clone, Debug)]
@@ -21,12 +56,7 @@ pub struct GroupUpdate {
 impl Cluster {
     /// Computes the effect of `change` on each broker. A broker without the group is left out unless `create` is set,
     /// in which case it starts from the group's settings on another broker, or else from the defaults.
-    pub async fn plan_group_change(
-        &self,
-        group: &str,
-        change: &dyn Fn(&mut GroupConfig),
-        create: bool,
-    ) -> Vec<GroupUpdate> {
+    pub async fn plan_group_change(&self, group: &str, change: &GroupChange, create: bool) -> Vec<GroupUpdate> {
         let find =
             async |broker: &Broker| Ok(self.group_configs(broker).await?.into_iter().find(|at| at.name == group));
         let mut absent = Vec::new();
@@ -55,8 +85,7 @@ impl Cluster {
         configs.extend(absent.iter().map(|(broker, config)| (broker, config.clone())));
         let template = configs.iter().find_map(|(_, config)| config.clone()).unwrap_or_else(|| GroupConfig::new(group));
         let updates = configs.into_iter().filter(|(_, before)| create || before.is_some()).map(|(broker, before)| {
-            let mut after = before.as_ref().unwrap_or(&template).clone();
-            change(&mut after);
+            let after = change.apply(before.as_ref().unwrap_or(&template));
             GroupUpdate { broker: broker.clone(), before, after }
         });
         updates.collect()

@@ -5,7 +5,6 @@ use skylark_core::record::delay::TimerDeadline;
 use skylark_core::record::properties::{self, REAL_TOPIC, TIMER_DEL_UNIQKEY, UNIQ_KEY};
 use skylark_core::record::{Record, SCHEDULE_TOPIC, TIMER_TOPIC};
 use skylark_core::time::Unix;
-use skylark_core::wire::body::TopicList;
 use skylark_core::wire::body::activity::{Inspection, MessageState};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::id::{offset_id, parse_offset_id};
@@ -115,7 +114,7 @@ impl Cluster {
     pub async fn find_stored(&self, key: &str, topic: Option<&str>, on_topic: &dyn Fn()) -> Result<Vec<MessageCopy>> {
         let mut topics = Vec::from_iter(topic.map(String::from));
         if topic.is_none() {
-            topics = TopicList::decode(&self.cmd.request_namesrv(&Request::TopicList).await?.body)?.topics;
+            topics = self.cmd.topic_names().await?;
             topics.retain(|topic| topic.starts_with(DLQ_PREFIX) || !is_system_topic(topic, &self.registered));
         }
         let mut found = Vec::new();

@@ -2,54 +2,25 @@
 
 use std::ops::Range;
 
-use skylark_core::record::{Record, is_stray};
+use skylark_core::record::is_stray;
 use skylark_core::time::Unix;
 use skylark_core::wire::codes::Code;
-use skylark_core::wire::names::TOOLS_GROUP;
-use skylark_core::wire::request::{Boundary, PullMessage, QueryMessage, QueueRef, Request, pull_flag};
+use skylark_core::wire::request::{Boundary, QueryMessage, QueueRef, Request};
 
 use super::{Broker, Cluster, Result};
-use crate::CommandError;
+use crate::reads::pull_request;
 
 /// The maximum number of messages in one pull.
 const PAGE_SIZE: i64 = 256;
 /// The maximum number of messages that one broker returns for a key.
 const MAX_MATCHES: i32 = 64;
 
-/// Parses the records in the body of a response.
-pub fn parse_records(mut bytes: &[u8]) -> Result<Vec<Record<'_>>> {
-    let mut records = Vec::new();
-    while !bytes.is_empty() {
-        let (record, rest) = Record::parse(bytes).map_err(|error| {
-            CommandError::Failed(format!("the response contains an invalid message record: {error:?}"))
-        })?;
-        records.push(record);
-        bytes = rest;
-    }
-    Ok(records)
-}
-
 impl Cluster {
     /// Pulls once from the start of `offsets`. Returns the records and the offset to continue from, which is not after
     /// the start if the queue ends there. Brokers limit the size of a response, so it may cover only some offsets.
     pub async fn pull(&self, broker: &Broker, queue: QueueRef<'_>, offsets: Range<i64>) -> Result<(Vec<u8>, i64)> {
-        let pull = PullMessage {
-            group: TOOLS_GROUP,
-            topic: queue.topic,
-            queue_id: queue.queue_id,
-            offset: offsets.start,
-            max: (offsets.end - offsets.start).min(PAGE_SIZE) as i32,
-            max_bytes: None,
-            sys_flag: pull_flag::SUBSCRIPTION,
-            commit_offset: 0,
-            suspend_ms: 0,
-            subscription: Some("*"),
-            sub_version: 0,
-            last_read: None,
-            expression_type: None,
-            lite: None,
-        };
-        let mut response = self.cmd.request_raw(&broker.address, &Request::Pull(pull)).await?;
+        let pull = pull_request(queue, offsets.start, (offsets.end - offsets.start).min(PAGE_SIZE) as i32);
+        let mut response = self.cmd.request_raw(&broker.address, &pull).await?;
         if ![Code::PULL_NOT_FOUND, Code::PULL_RETRY_IMMEDIATELY, Code::PULL_OFFSET_MOVED].contains(&response.code) {
             response = response.into_result()?;
         }

@@ -32,24 +32,7 @@ mod user;
 
 use std::cell::RefCell;
 
-pub use broker_settings::BrokerSetting;
-pub use catalog::CatalogCopy;
-pub use dead_letters::{DeadLetter, DeadLetterFilter, DeadLetterQueue, Selection, decoded_body, original_topic};
-pub use definitions::Definitions;
-pub use differences::{Comparison, Difference, ObjectKind};
-pub use drain::{Drain, DrainHost, DrainReport};
-pub use edges::EdgeState;
 use futures::future::{FutureExt as _, LocalBoxFuture};
-pub use group::{GroupState, Member, QueueLag, QueueReset, ResetPlan};
-pub use group_settings::GroupUpdate;
-pub use locate::{DeferredMessage, MessageCopy};
-pub use messages::parse_records;
-pub use move_keys::{KeyMove, has_paused_keys};
-pub use outcomes::Outcome;
-pub use replace::{Retirement, stamp_brokers};
-pub use resend::{ConsumerMode, ResendProgress, Unrecorded};
-pub use retention::{TopicHistory, retains_dead_letters, storage_json};
-pub use servers::{Server, ServerRole};
 use skylark_core::ordered::OrdMap;
 use skylark_core::wire::body::catalog::Kind;
 use skylark_core::wire::body::{BrokerData, TopicRoute, placement};
@@ -57,12 +40,30 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::RETRY_PREFIX;
 pub use skylark_core::wire::names::{ONE_OFF_GROUP_PREFIX, RESEND_LOG, is_system_group};
 use skylark_core::wire::request::{Admin, Namesrv, Request};
+
+use crate::discovery::Registry;
+pub use crate::reads::parse_records;
+use crate::reads::route_request;
+use crate::{AdminResponse, CommandError, Invocation, no_brokers};
+pub use broker_settings::BrokerSetting;
+pub use catalog::CatalogCopy;
+pub use dead_letters::{DeadLetter, DeadLetterFilter, DeadLetterQueue, Selection, decoded_body, original_topic};
+pub use definitions::Definitions;
+pub use differences::{Comparison, Difference, ObjectKind};
+pub use drain::{Drain, DrainHost, DrainReport};
+pub use edges::EdgeState;
+pub use group::{GroupState, Member, QueueLag, QueueReset, ResetPlan};
+pub use group_settings::{GroupChange, GroupUpdate};
+pub use locate::{DeferredMessage, MessageCopy};
+pub use move_keys::{KeyMove, has_paused_keys};
+pub use outcomes::Outcome;
+pub use replace::{Retirement, stamp_brokers};
+pub use resend::{ConsumerMode, ResendProgress, Unrecorded};
+pub use retention::{TopicHistory, retains_dead_letters, storage_json};
+pub use servers::{Server, ServerRole};
 pub use storage::{MessageStorage, QueueEntry};
 pub use topic::{TopicChange, TopicState, TopicUpdate, is_system_topic};
 pub use user::{Permission, PermissionChange, User, normalize_resource};
-
-use crate::fan_out::FanOut;
-use crate::{AdminResponse, CommandError, Invocation, no_brokers};
 
 pub const DLQ_PREFIX: &str = "%DLQ%";
 
@@ -103,10 +104,9 @@ impl Cluster {
     /// Asks the NameServers for the brokers. The flag `clusterName` of `cmd` selects a cluster, and `selected` selects
     /// brokers by name or address. If `topic` has a route, brokers outside that route are left out.
     pub async fn discover(cmd: Invocation, selected: &[String], topic: Option<&str>) -> Result<Self> {
-        let mut fan_out = FanOut::default();
-        let mut registered = fan_out.registered_brokers(&cmd).await?;
+        let Registry { brokers: mut registered, namesrvs, failed_namesrvs } = cmd.registry().await?;
         registered.sort_by(|a, b| a.name.cmp(&b.name));
-        for (address, error) in &fan_out.failed_namesrvs {
+        for (address, error) in &failed_namesrvs {
             cmd.note(format!("NameServer {address} is unavailable, so the other NameServers were used: {error}"));
         }
         registered.retain(|broker| cmd.get("clusterName").is_none_or(|cluster| broker.cluster == cluster));
@@ -126,7 +126,7 @@ impl Cluster {
         } else if registered.is_empty() {
             return Err(no_brokers(cmd.get("clusterName")));
         } else if let Some(topic) = topic {
-            let route = merged_route(&cmd, &fan_out.namesrvs, topic).await;
+            let route = merged_route(&cmd, &namesrvs, topic).await;
             registered.retain(|broker| route.brokers.is_empty() || !placement::is_absent(&route, &broker.name));
             lite_home = placement::lite_broker(&route).map(String::from);
             hosts.extend(route.queues.into_iter().map(|queues| queues.broker));
@@ -146,7 +146,7 @@ impl Cluster {
             failures: failures.into(),
             lite_home,
             registered: all,
-            namesrvs: fan_out.namesrvs,
+            namesrvs,
             is_whole: selected.is_empty(),
             hosts,
         })
@@ -343,7 +343,7 @@ pub fn merge_attributes(attributes: &[(String, String)], changes: &[(String, Str
 
 /// Returns the concatenated routes of `topic` from all of `namesrvs`, including absent brokers.
 async fn merged_route(cmd: &Invocation, namesrvs: &[String], topic: &str) -> TopicRoute {
-    let request = Request::Route { topic, standard_json: true, zone: None };
+    let request = route_request(topic);
     let mut merged = TopicRoute::default();
     for response in
         join_all(namesrvs.iter().map(|address| cmd.request_raw(address, &request))).await.into_iter().flatten()

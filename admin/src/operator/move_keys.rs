@@ -9,8 +9,7 @@
 
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::wire::body::placement::{KEYS_MOVING, PAUSED, WRITE, format_key_queues, key_queues};
-use skylark_core::wire::body::{ClusterInfo, QueueData, TopicRoute};
-use skylark_core::wire::request::Request;
+use skylark_core::wire::body::{QueueData, TopicRoute};
 use skylark_core::wire::types::TopicConfig;
 
 use super::retention::retains_dead_letters;
@@ -87,7 +86,7 @@ impl Cluster {
     /// Returns the application topics that can be on several brokers, which excludes those of type LITE, and the
     /// dead-letter topics that have a retention.
     pub async fn extensible_topics(&self) -> Result<OrdSet<String>> {
-        let registered = ClusterInfo::decode(&self.cmd.request_namesrv(&Request::ClusterInfo).await?.body)?.brokers;
+        let registered = self.cmd.clusters().await?.brokers;
         let configs = self.on_each(async |broker| self.all_topic_configs(broker).await).await;
         let configs = configs.into_iter().flat_map(|(_, configs)| configs).filter(|config| !is_lite(config));
         let configs = configs

@@ -7,7 +7,7 @@ use skylark_core::time::Unix;
 use skylark_core::wire::body::drain::{DrainAction, DrainState, DrainStep, Obligation, ObligationKind};
 use skylark_core::wire::body::losses::{Loss, LossCause, LossTable};
 use skylark_core::wire::body::placement::{
-    HOMES, REPLACED_BROKERS, format_replaced, merge_replaced, parse_home, replaced_brokers,
+    HOMES, REPLACED_BROKERS, Route, format_replaced, merge_replaced, parse_home,
 };
 use skylark_core::wire::body::{ClusterInfo, KeyValues};
 use skylark_core::wire::codes::Code;
@@ -16,6 +16,8 @@ use skylark_core::wire::types::TopicConfig;
 
 use super::{Broker, Cluster, DrainHost, Result, TopicHistory, is_system_topic};
 use crate::CommandError;
+use crate::discovery::Departed;
+use crate::reads::route_request;
 
 /// The planned retirement of a broker.
 #[derive(Clone, Debug, Default)]
@@ -82,9 +84,9 @@ impl Cluster {
                         "cannot retire {broker}: NameServer {address} does not support it; use Skylark's NameServers"
                     )));
                 }
-                response => response?.json()?,
+                response => Departed::parse(&response?)?,
             };
-            plan.is_known |= departed.as_array().into_iter().flatten().any(|entry| entry["name"] == broker);
+            plan.is_known |= departed.iter().any(|entry| entry.name == broker);
             let homes = self.cmd.request_raw(address, &Request::Namesrv(Namesrv::ListKv { namespace: HOMES })).await?;
             if homes.code != Code::QUERY_NOT_FOUND {
                 let homes = KeyValues::decode(&homes.into_result()?.body)?.entries.into_iter();
@@ -229,10 +231,10 @@ impl Cluster {
 
     /// Returns the replaced brokers in the routes of `topic`.
     async fn replaced(&self, topic: &str) -> Vec<(String, u64)> {
-        let (request, mut entries) = (Request::Route { topic, standard_json: true, zone: None }, Vec::new());
+        let (request, mut entries) = (route_request(topic), Vec::new());
         for address in &self.cmd.namesrvs {
             if let Ok(response) = self.cmd.request(address, &request).await {
-                merge_replaced(&mut entries, &format_replaced(&replaced_brokers(&response.body)));
+                merge_replaced(&mut entries, &Route::decode(&response.body).unwrap_or_default().replaced);
             }
         }
         entries

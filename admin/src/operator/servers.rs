@@ -7,7 +7,7 @@ use super::user::{add_variants, read_users};
 use super::{Cluster, Result, User, join_all};
 use crate::Invocation;
 use crate::cluster::properties;
-use crate::fan_out::FanOut;
+use crate::discovery::is_raft_node;
 
 #[derive(Clone, Debug)]
 pub struct Server {
@@ -55,9 +55,7 @@ impl Server {
             Ok(settings) => settings,
             Err(error) => return Some(ServerUsers { users: Err(error), has_authorization: false }),
         };
-        // Only Skylark has `haSlaves`. Apache's DLedger groups do not replicate users.
-        let is_raft = settings["enableDLegerCommitLog"] == "true" && settings["haSlaves"].is_string();
-        if settings["authenticationEnabled"] != "true" || is_raft && self.role == ServerRole::Replica {
+        if settings["authenticationEnabled"] != "true" || is_raft_node(&settings) && self.role == ServerRole::Replica {
             return None;
         }
         let users = read_users(cmd, &self.address, None).await;
@@ -76,15 +74,15 @@ impl Server {
 impl Cluster {
     /// Returns the cluster's registered brokers, including replicas, and then the NameServers that respond.
     pub async fn servers(&self) -> Result<Vec<Server>> {
-        let (mut fan_out, mut servers, mut is_shared) = (FanOut::default(), Vec::new(), false);
-        for broker in fan_out.registered_brokers(&self.cmd).await? {
+        let (registry, mut servers, mut is_shared) = (self.cmd.registry().await?, Vec::new(), false);
+        for broker in registry.brokers {
             if self.cmd.get("clusterName").is_none_or(|cluster| broker.cluster == cluster) {
                 servers.extend(broker.addresses.iter().map(|(id, address)| Server::broker(&broker.name, *id, address)));
             } else {
                 is_shared = true;
             }
         }
-        servers.extend(fan_out.namesrvs.iter().map(|address| Server::namesrv(address, is_shared)));
+        servers.extend(registry.namesrvs.iter().map(|address| Server::namesrv(address, is_shared)));
         Ok(servers)
     }
 

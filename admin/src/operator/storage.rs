@@ -4,7 +4,6 @@
 //! can answer too.
 
 use skylark_core::record::Record;
-use skylark_core::wire::body::TopicList;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Admin, QueueRef, Request};
 
@@ -69,7 +68,7 @@ impl Cluster {
     }
 
     async fn neighbors(&self, broker: &Broker, record: &Record<'_>) -> (Vec<QueueEntry>, usize) {
-        let list = async { Ok(TopicList::decode(&self.cmd.request_namesrv(&Request::TopicList).await?.body)?.topics) };
+        let list = self.cmd.topic_names();
         let mut topics = self.record("NameServer", list.await).unwrap_or_default();
         topics.retain(|topic| topic != record.topic);
         topics.insert(0, record.topic.into());

@@ -4,9 +4,7 @@ use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::topic_attributes::TopicPolicy;
 use skylark_core::wire::body::catalog::{Kind, Text};
 use skylark_core::wire::body::placement::{WRITE, is_absent, is_state_attribute, lite_broker, master_of};
-use skylark_core::wire::body::{
-    BrokerData, QueueStats, TopicConfigTable, TopicRoute, TopicStats, topic_configs, topic_groups,
-};
+use skylark_core::wire::body::{BrokerData, QueueStats, TopicRoute, TopicStats, topic_configs, topic_groups};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::BROKER_ONLY;
 use skylark_core::wire::request::{Admin, Request};
@@ -296,13 +294,13 @@ impl Cluster {
     }
 
     pub(super) async fn all_topic_configs(&self, broker: &Broker) -> Result<Vec<TopicConfig>> {
-        Ok(TopicConfigTable::decode(&self.request(broker, &Request::TopicConfigs).await?.body)?.topics)
+        self.cmd.topic_configs(&broker.address).await
     }
 
     /// Returns the part of a topic's configuration that its route reveals, for a user who may create the topic but not
     /// read its configuration.
     async fn routed_config(&self, broker: &Broker, topic: &str) -> Option<TopicConfig> {
-        let response = self.cmd.request_namesrv(&Request::Route { topic, standard_json: true, zone: None }).await;
+        let response = self.cmd.request_namesrv(&crate::reads::route_request(topic)).await;
         if matches!(response, Err(CommandError::Refused(Code::TOPIC_NOT_EXIST, _))) {
             return None;
         }

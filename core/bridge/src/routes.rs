@@ -11,6 +11,7 @@ use alloc::vec::Vec;
 use skylark_core::sorted::Map;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::bridge::BridgeState;
+use skylark_core::wire::body::placement::Route;
 pub use skylark_core::wire::body::placement::{READ, WRITE};
 use skylark_core::wire::body::{ClusterInfo, TopicRoute, placement};
 use skylark_core::wire::codes::Code;
@@ -192,24 +193,28 @@ impl Routes {
     }
 
     pub fn on_response(&mut self, now: Instant, topic: &str, response: &Response<'_>) {
+        let plain = |route| Route { route, ..Route::default() };
         let decoded = match response.code {
             Code::SUCCESS if topic == ALL_BROKERS => ClusterInfo::decode(response.body)
-                .map(|info| TopicRoute { brokers: info.brokers, ..TopicRoute::default() }),
-            Code::SUCCESS => placement::decode_route(response.body),
-            Code::TOPIC_NOT_EXIST => Ok(placement::decode_remark(response.remark).unwrap_or_default()),
-            Code::NO_PERMISSION if topic == TEMPLATE_TOPIC => Ok(TopicRoute::default()),
-            _ if topic == ALL_BROKERS && self.side == Side::Remote => Ok(TopicRoute::default()),
+                .map(|info| plain(TopicRoute { brokers: info.brokers, ..TopicRoute::default() })),
+            Code::SUCCESS => Route::decode(response.body),
+            Code::TOPIC_NOT_EXIST => Ok(plain(placement::decode_remark(response.remark).unwrap_or_default())),
+            Code::NO_PERMISSION if topic == TEMPLATE_TOPIC => Ok(Route::default()),
+            _ if topic == ALL_BROKERS && self.side == Side::Remote => Ok(Route::default()),
             _ => {
                 let request = format!("the {} NameServer refused the route request for topic '{topic}'", self.side);
                 let fault = Fault::refused(&request, response, "the bridge needs Pub or Sub on the topic");
                 return self.on_failure(now, topic, fault, Instant(0));
             }
         };
-        if let Some(broker) = decoded.iter().flat_map(|route| &route.brokers).next().filter(|_| topic != ALL_BROKERS) {
-            self.sole_broker = placement::has_sole_broker(response.body).then(|| broker.name.clone());
-        }
         match decoded {
-            Ok(route) => self.store(now, topic, route, placement::replaced_brokers(response.body)),
+            Ok(found) => {
+                if let Some(broker) = found.route.brokers.first().filter(|_| topic != ALL_BROKERS) {
+                    self.sole_broker = found.has_sole_broker().then(|| broker.name.clone());
+                }
+                let replaced = found.replaced_brokers();
+                self.store(now, topic, found.route, replaced);
+            }
             Err(cause) => {
                 let message = format!("the {} NameServer sent an invalid route: {cause}; check its address", self.side);
                 self.on_failure(now, topic, Fault::new(BridgeState::Paused, message), Instant(0));

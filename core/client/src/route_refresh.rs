@@ -9,18 +9,19 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use skylark_core::time::Now;
+use skylark_core::wire::body::placement;
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::light::is_light;
+use skylark_core::wire::request::Request;
+use skylark_core::wire::response::Response;
+
 use super::error::{ClientError, ErrorKind, no_namesrv};
 use super::message::MessageQueue;
 use super::namesrv::Attempt;
 use super::producer::no_master;
 use super::route_table::{DEFAULT_TOPIC, route_topic};
 use super::{Client, Purpose, refused};
-use skylark_core::time::Now;
-use skylark_core::wire::body::{TopicRoute, placement};
-use skylark_core::wire::codes::Code;
-use skylark_core::wire::light::is_light;
-use skylark_core::wire::request::Request;
-use skylark_core::wire::response::Response;
 
 impl Client {
     /// Returns a topic's write queues, sorted, including those of brokers that are down. Empty while they are unknown.
@@ -65,9 +66,8 @@ impl Client {
         response: &Response<'_>,
     ) {
         if response.code == Code::SUCCESS {
-            self.routes.topic(&topic).lite_broker.take_if(|home| placement::is_replaced(response.body, home));
-            match placement::decode_route(response.body) {
-                Ok(route) => self.on_route_found(now, &topic, (&route, response.body), default),
+            match placement::Route::decode(response.body) {
+                Ok(route) => self.on_route_found(now, &topic, &route, default),
                 Err(cause) => {
                     let message = format!("malformed route for topic '{topic}' from the NameServer: {cause}");
                     self.on_route_failed(
@@ -141,13 +141,15 @@ impl Client {
         self.on_route_missing(now, &topic, &no_namesrv(error));
     }
 
-    fn on_route_found(&mut self, now: Now, topic: &Arc<str>, (route, body): (&TopicRoute, &[u8]), default: bool) {
+    fn on_route_found(&mut self, now: Now, topic: &Arc<str>, found: &placement::Route, default: bool) {
+        let route = &found.route;
         let sources = self.read_sources();
         let entry = self.routes.topic(topic);
+        entry.lite_broker.take_if(|home| found.is_replaced(home));
         let keys = if entry.from_default { Vec::new() } else { core::mem::take(&mut entry.keys) };
         let changed = self.routes.update(topic, route, default);
         let entry = self.routes.topic(topic);
-        entry.keep_keys(now.mono, keys, route, body);
+        entry.keep_keys(now.mono, keys, found);
         (entry.in_flight, entry.checked_at) = (false, Some(now.wall));
         entry.has_response = true;
         let waiting = core::mem::take(&mut entry.waiting);

@@ -10,13 +10,14 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::SendId;
-use super::error::ClientError;
-use super::message::MessageQueue;
 use skylark_core::sorted::{self, Map, Set};
 use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::body::{TopicRoute, placement};
 use skylark_core::wire::light::LiteTopic;
+
+use super::SendId;
+use super::error::ClientError;
+use super::message::MessageQueue;
 
 /// The template topic from which brokers create topics automatically.
 pub(super) const DEFAULT_TOPIC: &str = "TBW102";
@@ -68,19 +69,16 @@ pub(super) struct CachedRoute {
 }
 
 impl CachedRoute {
-    /// Restores the `previous` key queues if a new route, decoded from `body`, only omits some of their brokers. Apache's
+    /// Restores the `previous` key queues if a new route only omits some of their brokers. Apache's
     /// NameServer, an earlier release, and one that has restarted do not know the queues of a broker that is down.
-    pub(super) fn keep_keys(&mut self, now: Instant, previous: Vec<MessageQueue>, route: &TopicRoute, body: &[u8]) {
+    pub(super) fn keep_keys(&mut self, now: Instant, previous: Vec<MessageQueue>, found: &placement::Route) {
         let is_listed = |queue: &&MessageQueue| self.brokers.contains(&queue.broker);
         let is_subset = !self.keys.is_empty() && previous.iter().filter(is_listed).eq(&self.keys);
-        if placement::unknown_share(route).is_some() {
+        if placement::unknown_share(&found.route).is_some() {
             self.keys = if is_subset { previous } else { Vec::new() };
         } else if is_subset
             && self.keys_confirmed_at.is_some_and(|at| now.ms_since(at) < MISSING_BROKER_MS)
-            && previous
-                .iter()
-                .find(|queue| !is_listed(queue))
-                .is_some_and(|it| !placement::is_replaced(body, &it.broker))
+            && previous.iter().find(|queue| !is_listed(queue)).is_some_and(|it| !found.is_replaced(&it.broker))
         {
             self.keys = previous;
         } else {

@@ -38,7 +38,7 @@ fn java_bodies(content: &str) -> impl Iterator<Item = (i32, Vec<u8>)> {
     let file = include_str!("../../../tests/golden/compression-vectors.json");
     let file: serde_json::Value = serde_json::from_str(file).expect("the file is JSON");
     let read = |vector: &serde_json::Value| {
-        let gzipped = from_base64(&vector["gzippedBody"].as_str()?.replace('+', "-").replace('/', "_"))?;
+        let gzipped = from_base64(vector["gzippedBody"].as_str()?)?;
         Some((vector["sysFlag"].as_i64()? as i32, deliver("T", 1, "", &gzipped).body.to_vec()))
     };
     let matching = file["vectors"].as_array().into_iter().flatten().filter(|vector| vector["content"] == content);

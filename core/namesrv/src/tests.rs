@@ -1,13 +1,15 @@
 //! Tests of the NameServer state machine. The route table tests are in `routes.rs`.
 
-use super::names::{NAME_HOLD_MS, PROBE_TIMEOUT_MS};
-use super::*;
 use alloc::vec;
+
 use skylark_core::backend::{StoreError, StoreRequest, Table};
 use skylark_core::time::Unix;
 use skylark_core::wire::reply::GenericResponse;
 use skylark_core::wire::request::Body;
 use skylark_core::wire::types::DataVersion;
+
+use super::names::{NAME_HOLD_MS, PROBE_TIMEOUT_MS};
+use super::*;
 
 const NOW: Now = Now { mono: Instant(0), wall: Unix(0) };
 
@@ -578,7 +580,7 @@ fn route_merges_the_replaced_brokers_of_registered_and_absent_brokers() {
     let replaced = |namesrv: &mut NameServer, topic| {
         let request = Request::Route { topic, standard_json: false, zone: None };
         let Reply::Body(body) = call_namesrv(namesrv, 99, &request) else { panic!("no route") };
-        placement::format_replaced(&placement::replaced_brokers(&body))
+        placement::format_replaced(&placement::Route::decode(&body).unwrap().replaced_brokers())
     };
     namesrv.handle_closed(NOW, ConnId(2));
     assert_eq!([replaced(&mut namesrv, "T"), replaced(&mut namesrv, "U")], ["x@2;y@5", ""]);

@@ -46,6 +46,7 @@ impl Actions {
         (Self::LIST, "List"),
     ];
 
+    #[must_use]
     pub const fn or(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
@@ -113,10 +114,15 @@ impl Cidr {
     }
 }
 
+/// Omits the prefix length of a single address, unless the alternate form (`{:#}`) is requested.
 impl fmt::Display for Cidr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let is_host = self.bits == if self.address.is_ipv4() { 32 } else { 128 };
-        if is_host { write!(f, "{}", self.address) } else { write!(f, "{}/{}", self.address, self.bits) }
+        if is_host && !f.alternate() {
+            write!(f, "{}", self.address)
+        } else {
+            write!(f, "{}/{}", self.address, self.bits)
+        }
     }
 }
 

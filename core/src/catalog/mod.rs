@@ -17,12 +17,12 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::Hasher;
 
-pub use owner::Draft;
 use twox_hash::XxHash64;
 
 use crate::ordered::{OrdMap, OrdSet};
 use crate::planted::{Bug, planted};
 use crate::wire::body::catalog::{CatalogStatus, Head, Kind, RETIRED, Row, Stamp};
+pub use owner::Draft;
 
 /// Whether servers of this build can have a catalog. A JavaScript host's cluster cannot grow, so it omits the code.
 pub const HAS_CATALOG: bool = cfg!(not(target_family = "wasm"));
@@ -162,7 +162,8 @@ impl Catalog {
         true
     }
 
-    /// Panics unless the index and the totals match the rows.
+    /// # Panics
+    /// Unless the index and the totals match the rows.
     pub fn assert_invariants(&self) {
         assert_eq!(self.by_version.len(), self.all_rows().count());
         let is_indexed = |(version, kind, name): &(i64, Kind, String)| {

@@ -4,14 +4,14 @@ use alloc::string::String;
 use core::fmt;
 use core::net::IpAddr;
 
+use crate::auth::Cidr;
 use crate::settings::is_host;
 
 /// A set of hosts that may connect to the replication port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HostPattern {
     Address(IpAddr),
-    /// A network, as an address and a prefix length in bits.
-    Network(IpAddr, u32),
+    Network(Cidr),
     /// A host name, which the driver resolves for each connection.
     Name(String),
 }
@@ -19,9 +19,8 @@ pub enum HostPattern {
 impl HostPattern {
     /// Parses an IP address, a network in CIDR notation or a host name.
     pub fn parse(text: &str) -> Option<Self> {
-        if let Some((ip, prefix)) = text.split_once('/') {
-            let (ip, prefix) = (ip.parse::<IpAddr>().ok()?, prefix.parse().ok()?);
-            return (prefix <= if ip.is_ipv4() { 32 } else { 128 }).then_some(Self::Network(ip, prefix));
+        if text.contains('/') {
+            return Cidr::parse(text).ok().map(Self::Network);
         }
         if let Ok(ip) = text.parse::<IpAddr>() {
             return Some(Self::Address(ip.to_canonical()));
@@ -32,15 +31,10 @@ impl HostPattern {
 
     /// Returns whether this pattern is an address or a network that includes `ip`.
     pub fn contains(&self, ip: IpAddr) -> bool {
-        match (self, ip) {
-            (Self::Address(address), _) => *address == ip,
-            (Self::Network(IpAddr::V4(network), prefix), IpAddr::V4(ip)) => {
-                (network.to_bits() ^ ip.to_bits()).leading_zeros() >= *prefix
-            }
-            (Self::Network(IpAddr::V6(network), prefix), IpAddr::V6(ip)) => {
-                (network.to_bits() ^ ip.to_bits()).leading_zeros() >= *prefix
-            }
-            _ => false,
+        match self {
+            Self::Address(address) => *address == ip,
+            Self::Network(network) => network.contains(ip),
+            Self::Name(_) => false,
         }
     }
 }
@@ -49,7 +43,7 @@ impl fmt::Display for HostPattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Address(ip) => write!(f, "{ip}"),
-            Self::Network(ip, prefix) => write!(f, "{ip}/{prefix}"),
+            Self::Network(network) => write!(f, "{network:#}"),
             Self::Name(name) => f.write_str(name),
         }
     }

@@ -291,6 +291,7 @@ impl<K: Ord, V> OrdMap<K, V> {
     }
 
     /// Removes the entries below `key`, and returns them.
+    #[must_use]
     pub fn take_below(&mut self, key: &K) -> Self {
         let (chunk, index) = self.seek(key, false);
         let mut chunks: Vec<_> = self.chunks.drain(..chunk).collect();

@@ -89,32 +89,46 @@ pub fn parse_offset_id(text: &str) -> Option<(SocketAddr, LogPos)> {
     Some((SocketAddr::new(ip, port), LogPos(u64::from_be_bytes(*at))))
 }
 
-const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-
 /// Encodes `bytes` as padded URL-safe Base64.
 pub fn base64(bytes: &[u8]) -> String {
-    let quad = |three: &[u8]| {
-        let bits = (0..3).fold(0, |bits, at| bits << 8 | u32::from(three.get(at).copied().unwrap_or(0)));
-        let digit = move |at: usize| char::from(BASE64[(bits >> (18 - 6 * at)) as usize & 63]);
-        let len = three.len();
-        (0..4).map(move |at| if at <= len { digit(at) } else { '=' })
-    };
-    bytes.chunks(3).flat_map(quad).collect()
+    let mut out = alloc::vec![0; bytes.len().div_ceil(3) * 4];
+    encode_base64(bytes, *b"-_", &mut out);
+    out.into_iter().map(char::from).collect()
 }
 
-/// Decodes URL-safe Base64, with or without padding. Returns `None` for invalid input.
-pub fn from_base64(text: &str) -> Option<Vec<u8>> {
-    let digits = text.trim_end_matches('=').as_bytes();
-    let mut out = Vec::with_capacity(digits.len() * 3 / 4);
-    for four in digits.chunks(4) {
-        let mut bits = 0;
-        for digit in four {
-            bits = bits << 6 | BASE64.iter().position(|candidate| candidate == digit)? as u32;
+/// Fills `out` with padded Base64, in which `last` are the digits for 62 and 63. The `base64` crate would add its lookup
+/// tables and unrolled loops to the client module, for inputs of a few bytes.
+pub(super) fn encode_base64(bytes: &[u8], last: [u8; 2], out: &mut [u8]) {
+    const DIGITS: &[u8; 62] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
+    for (three, four) in bytes.chunks(3).zip(out.chunks_mut(4)) {
+        let bits = three.iter().fold(0, |bits, byte| bits << 8 | usize::from(*byte)) << (8 * (3 - three.len()));
+        for (at, digit) in four.iter_mut().enumerate() {
+            let value = bits >> (18 - 6 * at) & 63;
+            *digit = if at > three.len() { b'=' } else { *DIGITS.get(value).unwrap_or(&last[value & 1]) };
         }
-        let len = four.len().checked_sub(1).filter(|len| *len > 0)?;
-        out.extend_from_slice(&(bits << (6 * (4 - four.len()))).to_be_bytes()[1..=len]);
     }
-    Some(out)
+}
+
+/// Decodes standard or URL-safe Base64, with or without padding. Returns `None` for invalid input.
+pub fn from_base64(text: &str) -> Option<Vec<u8>> {
+    let (mut out, mut buffer, mut bits) = (Vec::with_capacity(text.len() / 4 * 3), 0_u32, 0);
+    for byte in text.trim_end_matches('=').bytes() {
+        let value = match byte {
+            b'A'..=b'Z' => byte - b'A',
+            b'a'..=b'z' => byte - b'a' + 26,
+            b'0'..=b'9' => byte - b'0' + 52,
+            b'+' | b'-' => 62,
+            b'/' | b'_' => 63,
+            _ => return None,
+        };
+        (buffer, bits) = (buffer << 6 | u32::from(value), bits + 6);
+        if bits >= 8 {
+            bits -= 8;
+            out.push((buffer >> bits) as u8);
+        }
+    }
+    // A single digit cannot encode a byte.
+    (bits < 6).then_some(out)
 }
 
 /// Returns Java's `String.hashCode`, computed over UTF-16 code units with 32-bit wrapping. Tag filters compare this
@@ -171,7 +185,8 @@ mod tests {
             assert_eq!(from_base64(text).as_deref(), Some(bytes.as_bytes()));
             assert_eq!(from_base64(text.trim_end_matches('=')).as_deref(), Some(bytes.as_bytes()));
         }
-        for bad in ["A", "AAAAA", "A+B/", "ä"] {
+        assert_eq!(from_base64("A+B/"), from_base64("A-B_"));
+        for bad in ["A", "AAAAA", "A.BC", "ä"] {
             assert_eq!(from_base64(bad), None, "{bad}");
         }
     }

@@ -99,20 +99,10 @@ impl Secret {
             mac.update(value);
         }
         mac.update(frame.body());
-        Some(base64(mac.finalize().into_bytes().into()))
+        let mut signature = [0; 28];
+        super::id::encode_base64(&mac.finalize().into_bytes(), *b"+/", &mut signature);
+        Some(signature)
     }
-}
-
-fn base64(bytes: [u8; 20]) -> Signature {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut out = [b'='; 28];
-    for (three, four) in bytes.chunks(3).zip(out.chunks_mut(4)) {
-        let bits = three.iter().fold(0, |bits, byte| bits << 8 | u32::from(*byte)) << (8 * (3 - three.len()));
-        for (at, digit) in four.iter_mut().enumerate().take(three.len() + 1) {
-            *digit = DIGITS[(bits >> (18 - 6 * at)) as usize & 63];
-        }
-    }
-    out
 }
 
 impl PartialEq for Secret {

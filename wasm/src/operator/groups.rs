@@ -2,8 +2,7 @@
 
 use serde_json::Value;
 use skylark_admin::CommandError;
-
-use skylark_admin::operator::{GroupState, GroupUpdate, Member, QueueLag, QueueReset, ResetPlan, merge_attributes};
+use skylark_admin::operator::{GroupChange, GroupState, GroupUpdate, Member, QueueLag, QueueReset, ResetPlan};
 use skylark_core::wire::body::GroupConfig;
 
 use super::json::{Args, dictionary, object, queue_ref, settings_change};
@@ -21,14 +20,17 @@ fn settings(config: &GroupConfig) -> Value {
     ])
 }
 
-fn apply_change(change: Args<'_>, config: &mut GroupConfig) {
-    config.consume_enable = change.flag("consumeEnable").unwrap_or(config.consume_enable);
-    config.broadcast_enable = change.flag("consumeBroadcastEnable").unwrap_or(config.broadcast_enable);
-    config.orderly = change.flag("consumeMessageOrderly").unwrap_or(config.orderly);
-    config.retry_max = change.int("retryMaxTimes").unwrap_or(config.retry_max);
-    config.retry_queues = change.int("retryQueueNums").unwrap_or(config.retry_queues);
-    config.consume_timeout_minute = change.int("consumeTimeoutMinute").unwrap_or(config.consume_timeout_minute);
-    config.attributes = merge_attributes(&config.attributes, &change.attributes());
+fn read_change(change: Args<'_>) -> GroupChange {
+    GroupChange {
+        consume_enable: change.flag("consumeEnable"),
+        broadcast_enable: change.flag("consumeBroadcastEnable"),
+        orderly: change.flag("consumeMessageOrderly"),
+        retry_max: change.int("retryMaxTimes"),
+        retry_policy: None,
+        retry_queues: change.int("retryQueueNums"),
+        consume_timeout_minute: change.int("consumeTimeoutMinute"),
+        attributes: change.attributes(),
+    }
 }
 
 fn queue_json(queue: &QueueLag) -> Value {
@@ -38,7 +40,7 @@ fn queue_json(queue: &QueueLag) -> Value {
         ("offset", offsets.consumer.into()),
         ("maxOffset", offsets.broker.into()),
         ("lag", queue.lag().into()),
-        ("inFlight", (offsets.pull - offsets.consumer).max(0).into()),
+        ("inFlight", queue.in_flight().into()),
         ("lastConsumedAt", offsets.last_timestamp.into()),
     ])
 }
@@ -104,7 +106,7 @@ pub(super) async fn describe(cluster: &Cluster, args: Args<'_>) -> Value {
 }
 
 pub(super) async fn plan(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
-    let (group, change) = (args.text("group"), |config: &mut GroupConfig| apply_change(args.get("change"), config));
+    let (group, change) = (args.text("group"), read_change(args.get("change")));
     let updates = cluster.plan_group_change(group, &change, args.flag("create") == Some(true)).await;
     if updates.is_empty() {
         return Err(not_found(cluster, "group", group));
@@ -116,12 +118,12 @@ pub(super) async fn plan(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
 }
 
 pub(super) async fn apply(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
-    let mut updates = cluster.plan_group_change(args.text("group"), &|_| (), true).await;
+    let mut updates = cluster.plan_group_change(args.text("group"), &GroupChange::default(), true).await;
     for update in &mut updates {
         let after = planned(args, &update.broker, &update.before.as_ref().map(settings).into())?;
         // The plan lists all attributes that the group keeps.
         update.after.attributes.clear();
-        apply_change(after, &mut update.after);
+        update.after = read_change(after).apply(&update.after);
     }
     cluster.update_group(updates).await;
     Ok(changed(cluster))

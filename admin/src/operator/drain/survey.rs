@@ -15,7 +15,7 @@ use skylark_core::wire::types::TopicConfig;
 
 use super::{Drain, DrainHost};
 use crate::CommandError;
-use crate::fan_out::FanOut;
+use crate::discovery::Departed;
 use crate::operator::topic::is_lite;
 use crate::operator::{
     Broker, Cluster, DeadLetterQueue, Result, has_paused_keys, is_system_group, is_system_topic, retains_dead_letters,
@@ -191,10 +191,10 @@ impl Cluster {
 
     /// Returns the address of each replica that has left the routes, and whether it confirms that it is retired.
     async fn departed_replicas(&self, name: &str) -> Result<Vec<(String, bool)>> {
-        let departed = self.cmd.request_namesrv(&Request::Namesrv(Namesrv::Departed)).await?.json()?;
+        let departed = Departed::parse(&self.cmd.request_namesrv(&Request::Namesrv(Namesrv::Departed)).await?)?;
         let mut replicas = Vec::new();
-        for entry in departed.as_array().into_iter().flatten().filter(|entry| entry["name"] == name) {
-            let replica = Broker { name: name.into(), address: entry["address"].as_str().unwrap_or_default().into() };
+        for Departed { address, .. } in departed.into_iter().filter(|entry| entry.name == name) {
+            let replica = Broker { name: name.into(), address };
             let status = self.drain_status(&replica, &[]).await.ok().flatten();
             replicas
                 .push((replica.address, status.is_some_and(|it| it.broker == name && it.state == DrainState::Retired)));
@@ -206,7 +206,7 @@ impl Cluster {
     pub(crate) async fn wait_until_unregistered(&self, name: &str, host: &impl DrainHost) -> Result<()> {
         self.failures.borrow_mut().retain(|failure| failure.server != name);
         for _ in 0..UNREGISTER_POLLS.0 {
-            if FanOut::default().registered_brokers(&self.cmd).await?.iter().all(|broker| broker.name != name) {
+            if self.cmd.registry().await?.brokers.iter().all(|broker| broker.name != name) {
                 for (address, _) in self.departed_replicas(name).await?.iter().filter(|(_, is_retired)| !is_retired) {
                     self.cmd.note(format!("warning: the replica at {address} missed the retirement; do not start it"));
                 }

@@ -276,11 +276,6 @@ impl<S: Store, A> Log<S, A> {
         self.retention.full.then_some(self.retention.reclaiming)
     }
 
-    /// Returns whether retention is deleting segments early to free disk space.
-    pub fn is_reclaiming(&self) -> bool {
-        self.retention.reclaiming
-    }
-
     /// Returns the space on the CommitLog disk and on the ConsumeQueue disk, if measured.
     pub fn disk_space(&self) -> [Option<DiskSpace>; 2] {
         self.retention.space

@@ -125,7 +125,8 @@ impl<S: Store, A> Log<S, A> {
         self.acks.is_awaited(watermark)
     }
 
-    /// Panics unless the log's positions are in order.
+    /// # Panics
+    /// Unless the log's positions are in order.
     pub fn assert_invariants(&self) {
         let (flushed, written) = (self.commit_log.flushed(), self.commit_log.written());
         let positions = [self.start(), self.released(), written, self.end()];

@@ -41,7 +41,7 @@ use crate::deferred::divert::BROKER_PROPERTIES;
 use crate::deferred::transaction::HALF_TOPIC;
 use crate::log::{AppendItem, AppendResult, Watermark, WatermarkSet};
 use crate::machine::PendingAck;
-use crate::metrics::counters::{MessageKind, TopicEvent};
+use crate::metrics::counters::{Amount, MessageKind, TopicEvent};
 use crate::tables::topics::{self, DLQ, READ, RETRY, SendRules, WRITE, plain_config};
 use crate::{Broker, HandlerResult};
 
@@ -51,21 +51,21 @@ const MAX_BATCH: usize = 1 << 16;
 
 impl<S: Store> Broker<S> {
     pub(crate) fn send(&mut self, now: Now, call: Call, send: &SendMessage<'_>) -> Admission {
-        let before = self.statistics.stored();
         let result = self.store(now, call, send);
-        let stored = self.statistics.stored().since(before);
+        let stored = result.as_ref().copied().unwrap_or_default();
         self.charge_send_quota(now.mono, call.conn, send.topic, stored.count, stored.bytes);
         if let Err(PutError::Refused(_)) = result {
             self.on_send_refused(call.conn, send.properties);
         }
-        self.finish_put(call, result)
+        self.finish_put(call, result.map(drop))
     }
 
-    fn store(&mut self, now: Now, call: Call, send: &SendMessage<'_>) -> Result<(), PutError> {
+    /// Stores the messages of a send, and returns their count and size. A duplicate stores none.
+    fn store(&mut self, now: Now, call: Call, send: &SendMessage<'_>) -> Result<Amount, PutError> {
         let mut props = SystemProperties::parse(send.properties);
         if let Some(hashes) = self.hash_send(call.conn, send, &props) {
             if self.acknowledge_duplicate(now, call, send, hashes)? {
-                return Ok(());
+                return Ok(Amount::default());
             }
             props.fingerprint = hashes.fingerprint().0;
         }
@@ -73,16 +73,16 @@ impl<S: Store> Broker<S> {
         self.check_writable_for(send)?;
         self.check_send_quota(now.mono, call.conn, send.topic)?;
         self.check_predecessor(call.conn, send, &props)?;
-        if send.batch {
-            self.store_batch(now, call, send, props)?;
+        let stored = if send.batch {
+            self.store_batch(now, call, send, props)?
         } else {
-            self.store_single(now, call, send, props)?;
-        }
+            self.store_single(now, call, send, props)?
+        };
         // The first attempt may still arrive, and must find this one.
         if send.attempt == Some(Attempt::Repeated) {
             self.log.dedup.link();
         }
-        Ok(())
+        Ok(stored)
     }
 
     /// Finishes a send, given the result of appending its message. If the append was refused, sends the error response
@@ -120,9 +120,9 @@ impl<S: Store> Broker<S> {
         call: Call,
         send: &SendMessage<'_>,
         props: SystemProperties<'_>,
-    ) -> Result<(), PutError> {
+    ) -> Result<Amount, PutError> {
         if let Some((topic, properties)) = self.divert_to_dead_letters(now, call, send)? {
-            self.store_single(
+            let stored = self.store_single(
                 now,
                 call,
                 &SendMessage { topic: &topic, queue_id: 0, properties: &properties, ..*send },
@@ -130,7 +130,7 @@ impl<S: Store> Broker<S> {
             )?;
             let origin = properties::get(send.properties, properties::RETRY_TOPIC).unwrap_or(send.topic);
             self.count_dead_letter(&topic[DLQ.len()..], origin);
-            return Ok(());
+            return Ok(stored);
         }
         // A retried message is no longer a half message, but clients before 4.6.1 leave its `TRAN_MSG` property set.
         let mut props = SystemProperties { half: props.half && send.reconsume_times == 0, ..props };
@@ -172,7 +172,7 @@ impl<S: Store> Broker<S> {
             response.recall_handle = self.recall_handle(send.topic, due, unique_key).into();
         }
         self.park_ack(now, call, &stored.log, props.wait, Reply::Sent(response));
-        Ok(())
+        Ok(Amount { count: 1, bytes: stored.log.end.0 - stored.log.at.0 })
     }
 
     /// Appends a message to its destination queue. A delay-level, timer or half message is instead appended to the
@@ -275,7 +275,7 @@ impl<S: Store> Broker<S> {
         call: Call,
         send: &SendMessage<'_>,
         header: SystemProperties<'_>,
-    ) -> Result<(), PutError> {
+    ) -> Result<Amount, PutError> {
         let lane = header
             .has_lane
             .then(|| self.check_conditional_send(call.conn, send.properties, header.half))
@@ -341,7 +341,7 @@ impl<S: Store> Broker<S> {
         let response =
             SendResponse { dedup: first_outcome(send, &header), ..self.send_response(&stored, at, &destination, "") };
         self.park_ack(now, call, &stored, true, Reply::Sent(response));
-        Ok(())
+        Ok(Amount { count: count as u64, bytes: stored.end.0 - stored.at.0 })
     }
 
     /// Refuses a message with an invalid body size or an unsupported combination of flags and properties.

@@ -195,7 +195,7 @@ fn a_trickle_needs_few_parts_and_large_parts_are_written_once() {
         world.send_large("clicks", 20);
     }
     let parts = &world.broker.log.store().parts;
-    assert!(parts.contains_key(&first) && parts.len() <= 6, "{:?}", Vec::from_iter(parts.keys()));
+    assert!(parts.contains_key(&first) && parts.len() <= 6, "{:?}", parts.keys().collect::<Vec<_>>());
 }
 
 #[test]

@@ -164,20 +164,51 @@ pub fn is_absent(route: &TopicRoute, broker: &str) -> bool {
     route.brokers.iter().all(|listed| listed.name != broker)
 }
 
-/// Decodes a route together with its absent brokers and its recorded home.
-pub fn decode_route(body: &[u8]) -> Result<TopicRoute, WireError> {
-    let mut route = TopicRoute::decode(body)?;
-    let mut home = String::new();
-    Reader::new(body).object(|r, key| match &*key {
-        ABSENT_KEY => read_absent(r, &mut route),
-        KEY_QUEUES_KEY => r.string().map(|queues| route.order_conf = Some(queues)),
-        HOME_KEY => r.string().map(|name| home = name),
-        _ => r.skip(),
-    })?;
-    for queues in &mut route.queues {
-        queues.sys_flag = queues.sys_flag & !HOME_FLAG | if queues.broker == home { HOME_FLAG } else { 0 };
+/// A route with the members that a Skylark NameServer adds.
+#[derive(Debug, Default)]
+pub struct Route {
+    /// Includes the absent brokers and the recorded home.
+    pub route: TopicRoute,
+    /// The replaced brokers, in the syntax of [`REPLACED_BROKERS`].
+    pub replaced: String,
+}
+
+impl Route {
+    pub fn decode(body: &[u8]) -> Result<Self, WireError> {
+        let (mut route, mut home, mut replaced) = (TopicRoute::decode(body)?, String::new(), String::new());
+        Reader::new(body).object(|r, key| match &*key {
+            ABSENT_KEY => read_absent(r, &mut route),
+            KEY_QUEUES_KEY => r.string().map(|queues| route.order_conf = Some(queues)),
+            HOME_KEY => r.string().map(|name| home = name),
+            REPLACED_KEY => r.string().map(|list| replaced = list),
+            _ => r.skip(),
+        })?;
+        for queues in &mut route.queues {
+            queues.sys_flag = queues.sys_flag & !HOME_FLAG | if queues.broker == home { HOME_FLAG } else { 0 };
+        }
+        Ok(Self { route, replaced })
     }
-    Ok(route)
+
+    /// Returns the names and stamps of the replaced brokers, sorted by name.
+    pub fn replaced_brokers(&self) -> Vec<(String, u64)> {
+        let mut replaced = Vec::new();
+        merge_replaced(&mut replaced, &self.replaced);
+        replaced
+    }
+
+    pub fn is_replaced(&self, broker: &str) -> bool {
+        self.replaced.split(';').any(|entry| entry.strip_prefix(broker).is_some_and(|rest| rest.starts_with('@')))
+    }
+
+    /// Returns whether the route's broker is the only one that its cluster can have.
+    pub fn has_sole_broker(&self) -> bool {
+        self.replaced.ends_with(SOLE_BROKER)
+    }
+}
+
+/// Decodes a [`Route`] for a caller that ignores replaced brokers.
+pub fn decode_route(body: &[u8]) -> Result<TopicRoute, WireError> {
+    Ok(Route::decode(body)?.route)
 }
 
 /// Returns a route of the absent brokers in the remark of `TOPIC_NOT_EXIST`, if it has any.
@@ -199,34 +230,6 @@ pub fn extend_remark(remark: &mut String, absent: &[&str]) {
 
 fn read_absent(r: &mut Reader<'_>, route: &mut TopicRoute) -> Result<(), WireError> {
     r.list(|r| try_push(&mut route.queues, QueueData { broker: r.string()?, ..QueueData::default() }))
-}
-
-/// Returns the names and stamps of a route's replaced brokers, sorted by name.
-pub fn replaced_brokers(route_body: &[u8]) -> Vec<(String, u64)> {
-    let mut replaced = Vec::new();
-    merge_replaced(&mut replaced, &replaced_text(route_body));
-    replaced
-}
-
-/// Returns whether a route lists `broker` as replaced.
-pub fn is_replaced(route_body: &[u8], broker: &str) -> bool {
-    replaced_text(route_body)
-        .split(';')
-        .any(|entry| entry.strip_prefix(broker).is_some_and(|rest| rest.starts_with('@')))
-}
-
-/// Returns whether a route's broker is the only one that its cluster can have.
-pub fn has_sole_broker(route_body: &[u8]) -> bool {
-    replaced_text(route_body).ends_with(SOLE_BROKER)
-}
-
-fn replaced_text(route_body: &[u8]) -> String {
-    let mut text = String::new();
-    _ = Reader::new(route_body).object(|r, key| match &*key {
-        REPLACED_KEY => r.string().map(|value| text = value),
-        _ => r.skip(),
-    });
-    text
 }
 
 /// Adds the valid entries of a [`REPLACED_BROKERS`] value to a list that is sorted by name. The highest stamp of a name

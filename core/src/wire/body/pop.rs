@@ -8,6 +8,7 @@ use super::object::{Value, codecs, encode_object, members, read_object};
 use super::{MAX_ENTRIES, MessageQueue, read_member, try_push};
 use crate::ordered::OrdMap;
 use crate::wire::WireError;
+use crate::wire::id::{base64, from_base64};
 use crate::wire::json::{self, Object, Reader};
 
 /// An ack for messages that were popped together from one queue (`BATCH_ACK_MESSAGE`).
@@ -33,7 +34,7 @@ pub fn encode_acks(acks: &[BatchAck]) -> Vec<u8> {
             let mut bits = alloc::vec![u8::MAX; ack.offsets.len() / 8];
             bits.push((1 << (ack.offsets.len() % 8)) - 1);
             json::object(out, |o| {
-                o.str("b", &crate::wire::id::base64(&bits));
+                o.str("b", &base64(&bits));
                 o.str("c", &ack.group);
                 o.put("pt", &ack.popped_at);
                 o.put("q", &ack.queue_id);
@@ -59,7 +60,9 @@ pub fn acks(bytes: &[u8]) -> Result<Vec<BatchAck>, WireError> {
                     "so" | "startOffset" => start = r.i64()?,
                     "q" | "queueId" => ack.queue_id = r.i32()?,
                     "pt" | "popTime" => ack.popped_at = r.i64()?,
-                    "b" | "bitSet" => bits = base64(&r.text()?)?,
+                    "b" | "bitSet" => {
+                        bits = from_base64(&r.text()?).ok_or(WireError::Malformed { item: "base64", at: 0 })?;
+                    }
                     _ => r.skip()?,
                 }
                 Ok(())
@@ -77,26 +80,6 @@ pub fn acks(bytes: &[u8]) -> Result<Vec<BatchAck>, WireError> {
         })?;
         Ok(acks)
     })
-}
-
-fn base64(text: &str) -> Result<Vec<u8>, WireError> {
-    let (mut out, mut buffer, mut bits) = (Vec::with_capacity(text.len() / 4 * 3), 0_u32, 0);
-    for byte in text.trim_end_matches('=').bytes() {
-        let value = match byte {
-            b'A'..=b'Z' => byte - b'A',
-            b'a'..=b'z' => byte - b'a' + 26,
-            b'0'..=b'9' => byte - b'0' + 52,
-            b'+' | b'-' => 62,
-            b'/' | b'_' => 63,
-            _ => return Err(WireError::Malformed { item: "base64", at: 0 }),
-        };
-        (buffer, bits) = (buffer << 6 | u32::from(value), bits + 6);
-        if bits >= 8 {
-            bits -= 8;
-            out.push((buffer >> bits) as u8);
-        }
-    }
-    Ok(out)
 }
 
 /// A consumer's request for its queue assignment (`QUERY_ASSIGNMENT`).

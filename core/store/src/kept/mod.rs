@@ -19,11 +19,12 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-pub use part::{Builder, Header, PartId, queue_name};
 pub use skylark_core::backend::{KeptLoad, KeptWrite, Purpose};
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
 use skylark_core::time::Unix;
+
+pub use part::{Builder, Header, PartId, queue_name};
 
 /// A stored part.
 #[derive(Debug)]
@@ -115,7 +116,8 @@ impl Kept {
         self.parts_in(topic, range).map(|part| part.id.disk_bytes()).sum()
     }
 
-    /// Panics unless the totals and the runs of each queue match the parts.
+    /// # Panics
+    /// Unless the totals and the runs of each queue match the parts.
     pub fn assert_invariants(&self) {
         assert_eq!(self.disk_bytes, self.parts.keys().map(|id| id.disk_bytes()).sum::<u64>());
         assert_eq!(self.digest, self.parts.keys().fold(0, |sum: u64, id| sum.wrapping_add(digest_term(*id))));

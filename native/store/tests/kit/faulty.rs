@@ -1,11 +1,10 @@
 //! Test helpers: a file system with fault injection (full disk, failed flush, process kill), and temporary directories.
 
-use std::fs;
-use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::{fs, io};
 
 use skylark_core::retention::DiskSpace;
 
@@ -226,6 +225,12 @@ impl File for FaultyFile {
 /// A temporary directory that is deleted on drop.
 pub struct TempDir(pub PathBuf);
 
+impl Default for TempDir {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl TempDir {
     pub fn new() -> Self {
         Self::within(&std::env::temp_dir())
@@ -237,6 +242,8 @@ impl TempDir {
         Self::within(if memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() }.as_path())
     }
 
+    /// # Panics
+    /// If the directory cannot be created.
     pub fn within(parent: &Path) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         // Parallel tests exceed the default limit of 256 open files on macOS.

@@ -1,7 +1,7 @@
 //! The flags that set a consumer group's ordering and retries.
 
 use clap::Args;
-use skylark_core::wire::body::GroupConfig;
+use skylark_admin::operator::GroupChange;
 use skylark_core::wire::body::retry_policy::RetryPolicy;
 
 use super::time::parse_duration;
@@ -26,16 +26,9 @@ pub struct DeliverySettings {
 }
 
 impl DeliverySettings {
-    /// Changes the settings that were given.
-    pub fn apply(&self, config: &mut GroupConfig) {
-        config.orderly = self.orderly.unwrap_or(config.orderly);
-        config.retry_max = self.retry_max_times.unwrap_or(config.retry_max);
-        // Keep the stored JSON if it describes the same policy, so that the group counts as unchanged.
-        if let Some(policy) = &self.retry_policy
-            && RetryPolicy::parse(&config.retry_policy).as_ref() != Ok(policy)
-        {
-            config.retry_policy = policy.encode();
-        }
+    pub fn change(&self) -> GroupChange {
+        let retry_policy = self.retry_policy.clone();
+        GroupChange { orderly: self.orderly, retry_max: self.retry_max_times, retry_policy, ..GroupChange::default() }
     }
 }
 

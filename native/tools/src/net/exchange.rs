@@ -24,6 +24,7 @@ impl Parsed {
         self.0.get(0, &self.1).ok_or_else(|| io::Error::other("incomplete frame"))
     }
 
+    #[expect(clippy::missing_panics_doc, reason = "the constructor checks the frame")]
     pub fn frame(&self) -> Frame<'_> {
         self.0.get(0, &self.1).expect("`new` found a frame")
     }

@@ -70,6 +70,7 @@ impl Cell {
         format_age(crate::args::time::now_ms(), at).into()
     }
 
+    #[must_use]
     pub fn tone(self, tone: Tone) -> Self {
         Self { tone, ..self }
     }

@@ -161,8 +161,7 @@ impl<S: Store> Broker<S> {
                 Request::Admin(Admin::KeptParts { request: skylark_core::wire::request::Body(&body) })
             }
             MasterQuery::SegmentSize => Request::Admin(Admin::Config),
-            MasterQuery::Record(at) => Request::ViewMessage { position: at.0 as i64 },
-            MasterQuery::Repair(at) => Request::ViewMessage { position: at.0 as i64 },
+            MasterQuery::Record(at) | MasterQuery::Repair(at) => Request::ViewMessage { position: at.0 as i64 },
             MasterQuery::LogRange | MasterQuery::LogEnd => Request::BrokerInfo,
             MasterQuery::Table(at) => match SYNCED_TABLES[at] {
                 Table::SubscriptionGroups => Request::Group(Group::Configs),

@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::host::Upload;
-use super::merge::read_error;
+use super::upstream::read_error;
 use crate::server::forward::directory::DEFAULT_TOPIC;
 use crate::server::forward::{Client, Forwarder, FrontDoor};
 use crate::server::http::peer::Peer;

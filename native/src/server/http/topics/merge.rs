@@ -5,14 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper::body::{Bytes, Incoming};
-use hyper::{HeaderMap, Request, StatusCode};
+use hyper::body::Incoming;
+use hyper::{HeaderMap, StatusCode};
 use serde_json::Value;
 use skylark_http::combined::{MEMBER_BYTES, SharedBody};
 use skylark_http::params::Member;
@@ -21,23 +19,14 @@ use skylark_http::{ApiError, Caller, event};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
-use super::forward::{client_of, connect, destination, upstream_headers};
-use crate::server::forward::{Client, Forwarder};
+use super::forward::destination;
+use super::upstream::{OPEN_TIMEOUT, OpenError, Upstream, next_chunk};
+use crate::server::forward::Forwarder;
 use crate::server::http::peer::Peer;
 use crate::server::http::response::{Body, ConnectionExt as _, Response};
 
-/// Maximum time until a broker responds.
-pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum silence of a broker's stream. The client cannot detect it while other brokers send keep-alive comments.
-pub(super) const SILENCE: Duration = Duration::from_secs(40);
-/// Maximum size of a broker's error response.
-const MAX_ERROR_BYTES: usize = 8 << 10;
-
 struct Merger {
-    door: Arc<Forwarder>,
-    peer: Arc<Peer>,
-    client: Client,
-    headers: HeaderMap,
+    upstream: Upstream,
     body: SharedBody,
 }
 
@@ -49,16 +38,9 @@ pub(super) fn start(
     members: Vec<Member>,
 ) -> Result<Response, ApiError> {
     peer.mark_established();
-    let (client, headers) = (client_of(peer, caller), upstream_headers(headers, caller));
     let charge = peer.charge(members.len() * MEMBER_BYTES).ok_or_else(ApiError::overloaded)?;
     let (chunks, body) = mpsc::channel(1);
-    let merger = Merger {
-        door: Arc::clone(door),
-        peer: Arc::clone(peer),
-        client,
-        headers,
-        body: SharedBody::new(chunks.clone()),
-    };
+    let merger = Merger { upstream: Upstream::new(door, peer, caller, headers), body: SharedBody::new(chunks.clone()) };
     tokio::spawn(async move {
         event::until_closed(&chunks, Box::pin(merger.run(members))).await;
         drop(charge);
@@ -84,7 +66,8 @@ impl Merger {
 
     async fn address_of(&self, member: &Member) -> Result<String, Value> {
         let (target, params) = member.request.as_ref().map_err(ApiError::to_json)?;
-        let address = destination(&self.door, target, Access::stream(target, params.broker.as_deref()), self.client);
+        let access = Access::stream(target, params.broker.as_deref());
+        let address = destination(&self.upstream.forwarder, target, access, self.upstream.client);
         address.await.map_err(|reason| ApiError::unavailable(reason).to_json())
     }
 
@@ -103,26 +86,21 @@ impl Merger {
 
     async fn open(&self, address: String, members: &[Member]) -> Result<Incoming, Value> {
         let query = members.iter().map(|member| member.parameter.as_str()).collect::<Vec<_>>().join("&");
-        let request = Request::get(format!("/topics/?{query}")).body(Empty::<Bytes>::new());
-        let mut request = request.map_err(|_| ApiError::unexpected_reply().to_json())?;
-        request.headers_mut().clone_from(&self.headers);
-        let mut sender = connect(&self.door, &self.peer, address, self.client).await.map_err(|it| it.to_json())?;
-        let response = sender.send_request(request).await.map_err(|_| no_response())?;
-        match response.status() {
-            StatusCode::OK => Ok(response.into_body()),
+        self.upstream.open(address, format!("/topics/?{query}")).await.map_err(|error| match error {
+            OpenError::Unsent(error) => error.to_json(),
             // The front door has parsed the same request, so the broker runs an earlier release.
-            StatusCode::BAD_REQUEST | StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => {
-                Err(ApiError::unavailable("the topic's broker cannot serve combined streams; upgrade it").to_json())
+            OpenError::Refused(StatusCode::BAD_REQUEST | StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, _) => {
+                ApiError::unavailable("the topic's broker cannot serve combined streams; upgrade it").to_json()
             }
-            _ => Err(read_error(Body::Forwarded(response.into_body())).await.unwrap_or_else(no_response)),
-        }
+            OpenError::Refused(_, Some(error)) => error,
+            OpenError::Refused(_, None) | OpenError::NoResponse(_) => no_response(),
+        })
     }
 
     /// Copies a broker's events to the client. Returns `None` if the stream breaks.
     async fn relay(&self, mut events: Incoming) -> Option<()> {
         let (mut guard, mut tail) = (None, [0; 2]);
-        while let Some(frame) = timeout(SILENCE, events.frame()).await.ok()? {
-            let chunk = frame.ok()?.into_data().ok()?;
+        while let Some(chunk) = next_chunk(&mut events).await.ok()? {
             for byte in &chunk[chunk.len().saturating_sub(2)..] {
                 tail = [tail[1], *byte];
             }
@@ -136,11 +114,6 @@ impl Merger {
         }
         guard.is_none().then_some(())
     }
-}
-
-/// Reads the body of a broker's error response.
-pub(super) async fn read_error(body: Body) -> Option<Value> {
-    serde_json::from_slice(&Limited::new(body, MAX_ERROR_BYTES).collect().await.ok()?.to_bytes()).ok()
 }
 
 fn no_response() -> Value {

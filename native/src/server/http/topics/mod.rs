@@ -7,6 +7,7 @@ mod host;
 mod merge;
 mod remote;
 mod route_watch;
+mod upstream;
 mod workers;
 
 use std::sync::Arc;
@@ -19,11 +20,13 @@ use skylark_core::auth::Principal;
 use skylark_core::wire::body::TopicRoute;
 use skylark_core::wire::body::placement::{decode_remark, decode_route};
 use skylark_core::wire::reply::Reply;
+use skylark_file_store::{LogReader, OsFileSystem};
 pub(crate) use skylark_http::Changes;
 use skylark_http::params::{self, ApiRequest, Operation, Target};
 use skylark_http::placement::{self, Access};
 use skylark_http::{ApiError, Caller, Shared, cors, upload};
 use skylark_namesrv::NameServer;
+use skylark_tools::net::CLOSE_TIMEOUT;
 
 pub(super) use self::forward::Upstream;
 use self::gate::Gate;
@@ -36,8 +39,6 @@ use crate::server::engine::Engine;
 use crate::server::forward::Forwarder;
 use crate::server::forward::directory::{DEFAULT_TOPIC, Directory, route_request};
 use crate::server::session::Session;
-use skylark_file_store::{LogReader, OsFileSystem};
-use skylark_tools::net::CLOSE_TIMEOUT;
 
 type FileBroker = Broker<LogReader<OsFileSystem>>;
 pub(super) type BrokerSession = skylark_http::Session<Host>;

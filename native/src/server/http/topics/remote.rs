@@ -12,10 +12,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::future::join_all;
-use http_body_util::{BodyExt as _, Empty};
 use hyper::body::Incoming;
 use hyper::header::AUTHORIZATION;
-use hyper::{HeaderMap, Request, StatusCode};
 use serde_json::{Value, json};
 use skylark_core::wire::body::placement::{REPLACED_BROKERS, parse_replaced};
 use skylark_http::params::{Start, StreamParams, Target};
@@ -26,13 +24,11 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::BrokerTopics;
-use super::forward::{client_of, connect, encode, upstream_headers};
+use super::forward::encode;
 use super::host::Host;
-use super::merge::{OPEN_TIMEOUT, SILENCE, read_error};
 use super::route_watch::{self, OtherBrokers};
-use crate::server::forward::Client;
+use super::upstream::{CLOSED, OPEN_TIMEOUT, OpenError, Upstream, next_chunk};
 use crate::server::http::peer::{Charge, Peer};
-use crate::server::http::response::Body;
 
 /// Maximum time for which a new stream waits for the end offsets of another broker.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
@@ -50,9 +46,7 @@ type RemoteEvent = remote::RemoteEvent<Charge>;
 /// The client's request, which each broker gets.
 struct Origin {
     broker: Arc<BrokerTopics>,
-    peer: Arc<Peer>,
-    client: Client,
-    headers: HeaderMap,
+    upstream: Upstream,
     topic: String,
     tags: Vec<String>,
 }
@@ -78,9 +72,7 @@ impl Remotes {
         let headers = params.authorization.iter().map(|value| (AUTHORIZATION, value.clone())).collect();
         let origin = Arc::new(Origin {
             broker: Arc::clone(broker),
-            peer: Arc::clone(peer),
-            client: client_of(peer, caller),
-            headers: upstream_headers(&headers, caller),
+            upstream: Upstream::new(&broker.forwarder, peer, caller, &headers),
             topic: target.topic.clone(),
             tags: params.tags.clone(),
         });
@@ -235,17 +227,15 @@ impl Origin {
     async fn open(&self, name: &str, start: &str) -> Result<(Position, Events), Failure> {
         let mut uri = format!("/topics/{}?broker={}&{start}", encode(&self.topic), encode(name));
         uri.extend(self.tags.iter().map(|tag| format!("&tag={}", encode(tag))));
-        let mut request = Request::get(uri).body(Empty::<Bytes>::new()).map_err(|error| error.to_string())?;
-        request.headers_mut().clone_from(&self.headers);
-        let forwarder = &self.broker.forwarder;
-        let address = forwarder.address_of(name).await?;
-        let mut sender = connect(forwarder, &self.peer, address, self.client).await.map_err(|error| error.message)?;
-        let (head, body) = sender.send_request(request).await.map_err(|error| error.to_string())?.into_parts();
-        if head.status != StatusCode::OK {
-            let error = read_error(Body::Forwarded(body)).await.unwrap_or_default();
-            return Err(error["message"].as_str().map_or_else(|| head.status.to_string(), Into::into));
-        }
-        let mut events = Events { body, peer: Arc::clone(&self.peer), chunk: Bytes::new() };
+        let address = self.broker.forwarder.address_of(name).await?;
+        let body = self.upstream.open(address, uri).await.map_err(|error| match error {
+            OpenError::Unsent(error) => error.message,
+            OpenError::NoResponse(error) => error.to_string(),
+            OpenError::Refused(status, error) => {
+                error.unwrap_or_default()["message"].as_str().map_or_else(|| status.to_string(), Into::into)
+            }
+        })?;
+        let mut events = Events { body, peer: Arc::clone(&self.upstream.peer), chunk: Bytes::new() };
         Ok((events.next().await?.position.clone(), events))
     }
 }
@@ -265,8 +255,7 @@ impl Events {
         let (mut bytes, mut charge) = (BytesMut::new(), self.peer.charge(0).ok_or(NO_MEMORY)?);
         while !bytes.ends_with(b"\n\n") {
             if self.chunk.is_empty() {
-                let frame = timeout(SILENCE, self.body.frame()).await.map_err(|_| "it stopped responding")?;
-                self.chunk = frame.and_then(|frame| frame.ok()?.into_data().ok()).ok_or("the connection closed")?;
+                self.chunk = next_chunk(&mut self.body).await?.ok_or(CLOSED)?;
             }
             let len = self.chunk.iter().position(|byte| *byte == b'\n').map_or(self.chunk.len(), |at| at + 1);
             if !charge.resize(bytes.len() + len) {

@@ -20,8 +20,8 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::forward::{client_of, encode, exchange, upstream_headers};
 use super::host::Host;
-use super::merge::read_error;
 use super::spawn_body;
+use super::upstream::read_error;
 use crate::server::forward::directory::FRESH_ROUTE_TTL;
 use crate::server::http::response::{Body, Response};
 

@@ -6,8 +6,9 @@ use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
 use skylark_admin::diagnosis::{Cause, GroupDiagnosis};
 use skylark_admin::operator::{
-    DeadLetterQueue, Difference, GroupState, GroupUpdate, QueueLag, QueueReset, merge_attributes,
+    DeadLetterQueue, Difference, GroupChange, GroupState, GroupUpdate, QueueLag, QueueReset,
 };
+use skylark_client::StartFrom;
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::body::lite::LiteLag;
@@ -21,7 +22,6 @@ use crate::args::time;
 use crate::terminal::confirm::Confirmation;
 use crate::terminal::table::{Cell, Table, Tone};
 use crate::terminal::{CommandError, escape, pluralize};
-use skylark_client::StartFrom;
 
 /// Options for `skylark group`.
 #[derive(Debug, Args)]
@@ -279,11 +279,8 @@ impl Create {
     async fn run(self) -> Result<(), CommandError> {
         let name = self.group.get();
         let cluster = self.scope.discover(&self.brokers.names, None).await?;
-        let configure = |config: &mut GroupConfig| {
-            self.delivery.apply(config);
-            config.attributes = merge_attributes(&config.attributes, &self.attribute);
-        };
-        let mut plan = cluster.plan_group_change(name, &configure, true).await;
+        let change = GroupChange { attributes: self.attribute.clone(), ..self.delivery.change() };
+        let mut plan = cluster.plan_group_change(name, &change, true).await;
         check_plan(&cluster, true)?;
         let lacks_attribute =
             |before: &GroupConfig| self.attribute.iter().any(|pair| !before.attributes.contains(pair));
@@ -293,9 +290,7 @@ impl Create {
             )));
         }
         let has_other_settings = |before: &GroupConfig| {
-            let mut after = before.clone();
-            self.delivery.apply(&mut after);
-            after != *before
+            GroupConfig { attributes: before.attributes.clone(), ..change.apply(before) } != *before
         };
         if plan.iter().filter_map(|update| update.before.as_ref()).any(has_other_settings) {
             return Err(CommandError::Failed(format!(
@@ -321,7 +316,7 @@ impl Update {
     async fn run(self) -> Result<(), CommandError> {
         let name = self.group.get();
         let cluster = self.scope.discover(&self.brokers.names, None).await?;
-        let plan = cluster.plan_group_change(name, &|config| self.apply(config), false).await;
+        let plan = cluster.plan_group_change(name, &self.change(), false).await;
         check_plan(&cluster, true)?;
         if plan.is_empty() {
             return Err(not_found(&cluster, "group", name));
@@ -336,13 +331,15 @@ impl Update {
         })
     }
 
-    fn apply(&self, config: &mut GroupConfig) {
-        config.consume_enable = self.consume_enable.unwrap_or(config.consume_enable);
-        config.broadcast_enable = self.broadcast_enable.unwrap_or(config.broadcast_enable);
-        self.delivery.apply(config);
-        config.retry_queues = self.retry_queues.unwrap_or(config.retry_queues);
-        config.consume_timeout_minute = self.consume_timeout_minutes.unwrap_or(config.consume_timeout_minute);
-        config.attributes = merge_attributes(&config.attributes, &self.attribute);
+    fn change(&self) -> GroupChange {
+        GroupChange {
+            consume_enable: self.consume_enable,
+            broadcast_enable: self.broadcast_enable,
+            retry_queues: self.retry_queues,
+            consume_timeout_minute: self.consume_timeout_minutes,
+            attributes: self.attribute.clone(),
+            ..self.delivery.change()
+        }
     }
 }
 
@@ -435,10 +432,6 @@ fn format_attributes(config: &GroupConfig) -> String {
     if attributes.is_empty() { "none".into() } else { attributes.join(" ") }
 }
 
-fn in_flight(queue: &QueueLag) -> i64 {
-    (queue.offsets.pull - queue.offsets.consumer).max(0)
-}
-
 fn queue_json(queue: &QueueLag) -> Value {
     json!({
         "topic": queue.topic,
@@ -447,7 +440,7 @@ fn queue_json(queue: &QueueLag) -> Value {
         "offset": queue.offsets.consumer,
         "max": queue.offsets.broker,
         "lag": queue.lag(),
-        "inFlight": in_flight(queue),
+        "inFlight": queue.in_flight(),
         "lastConsumed": Some(queue.offsets.last_timestamp).filter(|at| *at > 0),
     })
 }
@@ -513,7 +506,7 @@ fn print_group(cluster: &Cluster, group: &GroupState, diagnosis: &GroupDiagnosis
             queue.offsets.consumer.into(),
             queue.offsets.broker.into(),
             Cell::backlog(queue.lag()),
-            in_flight(queue).into(),
+            queue.in_flight().into(),
             Cell::age(queue.offsets.last_timestamp),
         ]);
     }

@@ -1,0 +1,145 @@
+//! Finds the servers of a cluster: the registered brokers, the brokers that have left, and the hosts of a topic.
+
+use serde_json::Value;
+use skylark_core::sorted::sort;
+use skylark_core::wire::body::placement::decode_route;
+use skylark_core::wire::body::{BrokerData, ClusterInfo};
+use skylark_core::wire::request::{Namesrv, Request};
+
+use crate::reads::route_request;
+use crate::{AdminResponse, CommandError, Invocation, no_brokers};
+
+/// The brokers that the NameServers list.
+#[derive(Default)]
+pub(crate) struct Registry {
+    pub brokers: Vec<BrokerData>,
+    /// The NameServers that responded.
+    pub namesrvs: Vec<String>,
+    /// The NameServers that did not respond or refused the request.
+    pub failed_namesrvs: Vec<(String, CommandError)>,
+}
+
+/// A replica that has left the routes, and whose broker is not retired. Apache's NameServer remembers none.
+pub(crate) struct Departed {
+    cluster: String,
+    pub name: String,
+    pub address: String,
+}
+
+impl Departed {
+    /// Parses the response to [`Namesrv::Departed`].
+    pub fn parse(response: &AdminResponse) -> Result<Vec<Self>, CommandError> {
+        let replica = |entry: &Value| {
+            let text = |key: &str| entry[key].as_str().unwrap_or_default().into();
+            Self { cluster: text("cluster"), name: text("name"), address: text("address") }
+        };
+        Ok(response.json()?.as_array().into_iter().flatten().map(replica).collect())
+    }
+
+    pub fn is_in(&self, cluster: Option<&str>) -> bool {
+        cluster.is_none_or(|cluster| self.cluster == cluster)
+    }
+}
+
+/// Returns whether a broker's settings are those of a Skylark Raft node, which gets users and settings from its leader.
+/// Apache's DLedger groups replicate neither, and only Skylark has `haSlaves`.
+pub(crate) fn is_raft_node(settings: &Value) -> bool {
+    settings["enableDLegerCommitLog"] == "true" && settings["haSlaves"].is_string()
+}
+
+impl Invocation {
+    /// Merges the brokers of all NameServers, because a restarted NameServer may not know every broker yet.
+    pub(crate) async fn registry(&self) -> Result<Registry, CommandError> {
+        let mut registry = Registry::default();
+        for namesrv in &self.namesrvs {
+            let response = self.request(namesrv, &Request::ClusterInfo).await;
+            let (info, behind_door) = match response.and_then(|it| Ok((ClusterInfo::decode(&it.body)?, it.field))) {
+                Ok(found) => found,
+                Err(error) => {
+                    registry.failed_namesrvs.push((namesrv.clone(), error));
+                    continue;
+                }
+            };
+            registry.namesrvs.extend(behind_door.as_ref().unwrap_or(namesrv).split(';').map(String::from));
+            for broker in info.brokers {
+                let Some(known) = registry.brokers.iter_mut().find(|known| known.name == broker.name) else {
+                    registry.brokers.push(broker);
+                    continue;
+                };
+                for (id, address) in broker.addresses {
+                    if known.addresses.iter().all(|known| known.0 != id && known.1 != address) {
+                        known.addresses.push((id, address));
+                    }
+                }
+                sort(&mut known.addresses);
+            }
+        }
+        if !registry.namesrvs.is_empty() {
+            return Ok(registry);
+        }
+        let no_address = || CommandError::Usage("no NameServer address; pass one with -n".into());
+        Err(registry.failed_namesrvs.pop().map_or_else(no_address, |(_, error)| error))
+    }
+
+    /// Returns the brokers that the first responding NameServer lists.
+    pub(crate) async fn clusters(&self) -> Result<ClusterInfo, CommandError> {
+        let response = self.request_namesrv(&Request::ClusterInfo).await?;
+        ClusterInfo::decode(&response.body).map_err(Into::into)
+    }
+
+    /// Returns the name and address of each target master: the broker given by `-b`, the masters of the cluster given
+    /// by `-c`, or else all masters.
+    pub(crate) async fn masters(&self) -> Result<Vec<(String, String)>, CommandError> {
+        if let Some(address) = self.get("brokerAddr").or_else(|| self.get("broker")) {
+            return Ok(vec![(address.to_owned(), address.to_owned())]);
+        }
+        let cluster_filter = self.get("clusterName").or_else(|| self.get("cluster"));
+        let mut brokers = self.clusters().await?.brokers;
+        brokers.retain(|broker| cluster_filter.is_none_or(|cluster| broker.cluster == cluster));
+        let masters: Vec<_> = (brokers.iter())
+            .filter_map(|broker| broker.master().map(|address| (broker.name.clone(), address.to_owned())))
+            .collect();
+        if masters.is_empty() {
+            return Err(no_brokers(cluster_filter));
+        }
+        let departed = self.departed(cluster_filter).await;
+        self.note_absent(&mut brokers.iter().map(|broker| &broker.name).chain(&departed), &masters);
+        Ok(masters)
+    }
+
+    /// Returns the name and address of each master that hosts the topic.
+    pub(crate) async fn topic_masters(&self, topic: &str) -> Result<Vec<(String, String)>, CommandError> {
+        self.topic_brokers(topic, BrokerData::master).await
+    }
+
+    /// Returns the name of each broker that hosts `topic`, with the address that `pick` selects.
+    pub(crate) async fn topic_brokers(
+        &self,
+        topic: &str,
+        pick: fn(&BrokerData) -> Option<&str>,
+    ) -> Result<Vec<(String, String)>, CommandError> {
+        let response = self.request_namesrv(&route_request(topic)).await?;
+        let route = decode_route(&response.body)?;
+        let brokers: Vec<_> =
+            route.brokers.iter().filter_map(|broker| Some((broker.name.clone(), pick(broker)?.to_owned()))).collect();
+        self.note_absent(&mut route.queues.iter().map(|queues| &queues.broker), &brokers);
+        Ok(brokers)
+    }
+
+    /// Returns the broker names of which a replica has left and is not retired. Apache's NameServer reports none.
+    pub(crate) async fn departed(&self, cluster: Option<&str>) -> Vec<String> {
+        let response = self.request_namesrv(&Request::Namesrv(Namesrv::Departed)).await;
+        let departed = response.and_then(|response| Departed::parse(&response)).unwrap_or_default();
+        departed.into_iter().filter(|it| it.is_in(cluster)).map(|it| it.name).collect()
+    }
+
+    /// Warns once about each of the `known` brokers that is not among those that a command has `reached`.
+    pub(crate) fn note_absent(&self, known: &mut dyn Iterator<Item = &String>, reached: &[(String, String)]) {
+        for name in known.filter(|name| reached.iter().all(|(other, _)| other != *name)) {
+            let note = format!("warning: broker {name} is down, so the result omits it");
+            if !self.notes.borrow().contains(&note) {
+                self.note(note);
+            }
+        }
+    }
+}
