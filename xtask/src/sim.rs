@@ -84,10 +84,10 @@ pub(crate) fn run_tests(project: &Project, planted_bugs: bool) -> Result<()> {
 pub(crate) fn run_seeds(project: &Project, few: bool) -> Result<()> {
     let runs: &[&str] = if few {
         &[
-            "--seeds 40 --minutes 5",
-            "--storms --seeds 4 --minutes 5",
-            "--drills --seeds 6 --minutes 5",
-            "--edge --seeds 20",
+            "--seeds 130 --minutes 5",
+            "--storms --seeds 8 --minutes 5",
+            "--drills --seeds 12 --minutes 5",
+            "--edge --seeds 50",
         ]
     } else {
         &[

@@ -4,23 +4,23 @@
 //! floor and of lower ones. A higher floor learns of a change when `Broker::advance` runs it. `cargo xtask tidy` checks
 //! the calls against this list.
 //!
-//! A file either defines state and never names `Broker`, or contains `impl Broker` handlers. Framing is in the `wire`
-//! and `session` modules, and file I/O is in the drivers.
+//! A file either defines state and never names `Broker`, or contains `impl Broker` handlers. Framing is in
+//! `skylark-core`, and file I/O is in the drivers.
 //!
 //! This example is a complete driver for an in-memory broker and a client that lists its topics:
 //!
 //! ```
 //! use skylark_broker::Broker;
-//! use skylark_store::SavedTables;
-//! use crate::config::BrokerConfig;
+//! use skylark_core::config::BrokerConfig;
 //! use skylark_core::ids::{ConnAddrs, ConnId};
 //! use skylark_core::machine::{Admission, Machine};
 //! use skylark_core::output::Output;
 //! use skylark_core::session::{Incoming, Session};
-//! use crate::backend::memory::MemoryStore;
-//! use crate::backend::recovery::RecoveredStore;
 //! use skylark_core::time::{Instant, Now, Unix};
 //! use skylark_core::wire::encode;
+//! use skylark_store::SavedTables;
+//! use skylark_store::memory::MemoryStore;
+//! use skylark_store::recovery::RecoveredStore;
 //!
 //! let now = Now { mono: Instant(0), wall: Unix(1_700_000_000_000) };
 //! let (store, recovered) = (MemoryStore::new(1 << 30), RecoveredStore::empty(1 << 30, false));
