@@ -91,7 +91,7 @@ impl<K: Ord> OrdSet<K> {
 
     /// Removes the keys below `key`.
     pub fn remove_below(&mut self, key: &K) {
-        self.0.take_below(key);
+        drop(self.0.take_below(key));
     }
 }
 

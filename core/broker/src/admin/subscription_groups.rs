@@ -5,6 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use skylark_core::ids::Call;
+#[cfg(feature = "grpc")]
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::time::Now;
 use skylark_core::wire::body::{GroupConfig, consumers};

@@ -12,6 +12,7 @@ use skylark_core::machine::LinkState;
 use skylark_core::record::Record;
 use skylark_core::time::Now;
 use skylark_store::Store;
+#[cfg(feature = "raft")]
 use skylark_store::corruption::CorruptRange;
 
 #[cfg(feature = "raft")]

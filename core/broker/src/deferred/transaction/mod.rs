@@ -203,7 +203,7 @@ impl Transactions {
     fn trim(&mut self, min: QueueOffset) {
         if self.next < min {
             self.next = self.first_open_from(min);
-            self.gaps.take_below(&self.next);
+            drop(self.gaps.take_below(&self.next));
         }
     }
 
