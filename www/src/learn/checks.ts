@@ -43,7 +43,7 @@ export const CELLS: Readonly<Partial<Record<CardName, readonly (readonly Check[]
 
 export const SAYINGS = {
   q6: {
-    layers: { check: ["xtask/src/tidy.rs", "core_modules_import_only_lower_layers"] },
+    layers: { check: ["xtask/src/tidy.rs", "client_does_not_depend_on_the_server"] },
     copies: { check: [copies, "slave_replicates_everything_and_serves_reads_without_master"], source: "docs/en/Deployment.md" },
     stateless: { check: [deployments, "name_servers_learn_routes_promptly_and_independently"] },
   },
