@@ -233,7 +233,7 @@ test("each claim names the test that verifies it, and outdated claims are correc
   await proofs(scan).click();
   assert.match(
     await scan.getByTestId("proof").innerText(),
-    /^core\/src\/namesrv\/tests\.rs: inactive_broker_expires\w+$/,
+    /^core\/namesrv\/src\/tests\.rs: inactive_broker_expires\w+$/,
   );
   assert.deepEqual(faults, []);
   await close();
