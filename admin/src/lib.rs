@@ -108,7 +108,7 @@ impl CommandOutput {
 }
 
 /// Formats a count with its noun: `1 broker`, `3 brokers`.
-fn pluralize(number: impl TryInto<u64>, noun: &str) -> String {
+pub fn pluralize(number: impl TryInto<u64>, noun: &str) -> String {
     match number.try_into().unwrap_or(u64::MAX) {
         1 => format!("1 {noun}"),
         number => format!("{number} {noun}s"),

@@ -566,15 +566,7 @@ fn is_index_name(name: &str) -> bool {
 /// Formats a time as `yyyyMMddHHmmssSSS`, as Apache RocketMQ does, in the time zone `offset` minutes ahead of UTC.
 pub(super) fn file_name(at: Unix, offset: i32) -> String {
     let ms = at.0.max(0).saturating_add(i64::from(offset) * 60_000).clamp(0, 253_402_300_799_999);
-    let (days, ms) = (ms / 86_400_000, ms % 86_400_000);
-    // Count years from March, so that a leap day is the last day of a year. 400 years have 146,097 days.
-    let z = days + 719_468;
-    let (era, day) = (z / 146_097, z % 146_097);
-    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let (day, month) = (day - (153 * month + 2) / 5 + 1, if month < 10 { month + 3 } else { month - 9 });
-    let year = era * 400 + year + i64::from(month <= 2);
-    let (h, m, s) = (ms / 3_600_000, ms / 60_000 % 60, ms / 1000 % 60);
-    format!("{year:04}{month:02}{day:02}{h:02}{m:02}{s:02}{:03}", ms % 1000)
+    let time = tz::UtcDateTime::from_timespec(ms / 1000, 0).expect("the year is at most 9999");
+    let (h, m, s) = (time.hour(), time.minute(), time.second());
+    format!("{:04}{:02}{:02}{h:02}{m:02}{s:02}{:03}", time.year(), time.month(), time.month_day(), ms % 1000)
 }

@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use skylark_client::StartFrom;
 use skylark_core::time::Unix;
 use skylark_file_store::time_zone;
+use tz::UtcDateTime;
 
 /// Returns the current time in Unix milliseconds.
 pub fn now_ms() -> i64 {
@@ -80,17 +81,8 @@ pub fn parse_timestamp(text: &str) -> Result<i64, String> {
 /// Formats Unix milliseconds as an RFC 3339 timestamp in UTC, rounded up to the second.
 pub fn format_timestamp(ms: i64) -> String {
     let seconds = ms.div_euclid(1000) + i64::from(ms.rem_euclid(1000) > 0);
-    let (days, second) = (seconds.div_euclid(86_400) + 719_468, seconds.rem_euclid(86_400));
-    // Count years from March, so that the leap day is the last day of the year. An era is a 400-year cycle, which
-    // always has 146,097 days.
-    let (era, day) = (days.div_euclid(146_097), days.rem_euclid(146_097));
-    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (year, month) = if month < 10 { (year, month + 3) } else { (year + 1, month - 9) };
-    let (hour, minute) = (second / 3600, second / 60 % 60);
-    format!("{:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{:02}Z", year + era * 400, second % 60)
+    // Every number of milliseconds is within the range of years.
+    UtcDateTime::from_timespec(seconds, 0).map(|time| time.to_string().replace(".000000000", "")).unwrap_or_default()
 }
 
 fn parse_datetime(text: &str) -> Option<i64> {
@@ -129,16 +121,10 @@ fn parse_datetime(text: &str) -> Option<i64> {
         }
         _ => return None,
     };
-    let leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
-    let lengths = [31, if leap { 29 } else { 28 }, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
-    let length = usize::try_from(month - 1).ok().and_then(|month| lengths.get(month))?;
-    let in_range = (1..=*length).contains(&day) && hour < 24 && minute < 60 && second < 60;
-    // Compute the days since 1970. Years start in March, so that the leap day is the last day of the year.
-    let (y, m) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let days = y * 365 + y.div_euclid(4) - y.div_euclid(100) + y.div_euclid(400) + (m * 153 + 2) / 5 + day - 719_469;
-    let seconds = ((days * 24 + hour) * 60 + minute - zone) * 60 + second;
+    let [month, day, hour, minute, second] = [month, day, hour, minute, second].map(|field| field as u8);
+    let seconds = UtcDateTime::new(year as i32, month, day, hour, minute, second, 0).ok()?.unix_time() - zone * 60;
     let seconds = if local { seconds - utc_offset(seconds - utc_offset(seconds)) } else { seconds };
-    (well_formed && in_range).then_some(seconds * 1000 + ms)
+    (well_formed && second < 60).then_some(seconds * 1000 + ms)
 }
 
 /// Returns the local time zone's offset from UTC in seconds, at the time `at` in Unix seconds.

@@ -1,6 +1,6 @@
 //! Runs a [`skylark_bridge::Bridge`] on Tokio, inside `skylark up` or as `skylark bridge`.
 //!
-//! [`driver`] executes the state machine's outputs, [`dial`] opens its connections, and [`status_log`] logs its status.
+//! `driver` executes the state machine's outputs, `dial` opens its connections, and `status_log` logs its status.
 
 mod address;
 mod dial;

@@ -1,4 +1,4 @@
-//! What a command reads from and writes to the terminal: errors, escaped text, tables and confirmations.
+//! Terminal input and output: errors, escaped text, tables and confirmations.
 
 /// Writes a line to stderr. Unlike `eprintln!`, does not panic if the pipe is closed, as with `2>&1 | head`.
 #[macro_export]
@@ -18,6 +18,8 @@ pub mod table;
 use std::fmt;
 use std::io::Write as _;
 use std::sync::OnceLock;
+
+pub use skylark_admin::pluralize;
 
 /// A command failure, with the message to show to the user.
 #[derive(Debug)]
@@ -39,14 +41,6 @@ impl fmt::Display for CommandError {
 impl<E: std::error::Error> From<E> for CommandError {
     fn from(error: E) -> Self {
         Self::Failed(escape::line(&error.to_string()))
-    }
-}
-
-/// Formats a number with a singular or plural noun: `1 broker`, `3 brokers`.
-pub fn pluralize(number: impl TryInto<u64>, noun: &str) -> String {
-    match number.try_into().unwrap_or(u64::MAX) {
-        1 => format!("1 {noun}"),
-        number => format!("{number} {noun}s"),
     }
 }
 

@@ -62,7 +62,7 @@ pub fn announce(message: String) {
     }
 }
 
-/// Waits up to [`FLUSH_TIMEOUT`] for the queued lines to be written.
+/// Waits up to `FLUSH_TIMEOUT` for the queued lines to be written.
 pub fn flush() {
     drop(QUEUE_CHANGED.wait_timeout_while(lock_queue(), FLUSH_TIMEOUT, |queue| queue.bytes > 0));
 }
