@@ -6,7 +6,6 @@ use alloc::vec::Vec;
 use super::Broker;
 use super::consume::source::Source;
 use super::log::{AckOutcome, Dispatched, Watermark};
-use crate::HAS_RAFT;
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::codes::request::OPEN_LANE;
@@ -74,7 +73,7 @@ impl<S: Store> Broker<S> {
                 }
                 (AckOutcome::Unknown, _) => {
                     // Do not return `SERVICE_NOT_AVAILABLE`: clients take that code to mean that nothing was stored.
-                    let reason = if HAS_RAFT && !self.log.has_failed() {
+                    let reason = if cfg!(feature = "raft") && !self.log.has_failed() {
                         "the Raft leader changed before the write was committed, so it may be lost; retry the request"
                     } else {
                         "the store failed before this message was durable, so it may be lost; send it to another broker"
@@ -87,7 +86,7 @@ impl<S: Store> Broker<S> {
                 continue;
             }
             self.queue_reply(ack.call, ack.reply);
-            if HAS_RAFT && !is_send {
+            if cfg!(feature = "raft") && !is_send {
                 // A user may have disabled or deleted their own account.
                 self.close_if_revoked(ack.call.conn);
             }

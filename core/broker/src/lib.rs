@@ -130,6 +130,3 @@ use machine::{HandlerResult, bad_body, not_supported};
 pub use replication::raft::change::count_table_changes;
 #[cfg(feature = "raft")]
 pub use replication::raft::status::RaftStatus;
-
-/// Whether this build has Raft. Code that checks it compiles to nothing without the feature.
-const HAS_RAFT: bool = cfg!(feature = "raft");

@@ -1,4 +1,4 @@
-//! The table of broker settings. [`BrokerConfig`] documents the fields, and [`crate::settings`] defines the row format.
+//! The table of broker settings. [`BrokerConfig`] documents the fields, and [`mod@crate::settings`] defines the row format.
 //!
 //! Invariant (SEC-2): paths, identities, roles, durability settings and the addresses that a server listens on or dials
 //! are `fixed`, so they cannot change at runtime. A setting is `live` (changeable at runtime) only if the broker reads

@@ -1,4 +1,4 @@
-//! What a retention run leaves behind for the admission of sends.
+//! The results of the last retention run, on which the admission of sends depends.
 
 use alloc::string::String;
 

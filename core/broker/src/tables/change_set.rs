@@ -16,7 +16,7 @@ impl<K: Ord> ChangeSet<K> {
     /// Records a change. `key` is called only if tracking is on.
     #[inline]
     pub fn mark(&mut self, key: impl FnOnce() -> K) {
-        if let Some(keys) = self.0.as_mut().filter(|_| crate::HAS_RAFT) {
+        if let Some(keys) = self.0.as_mut().filter(|_| cfg!(feature = "raft")) {
             keys.insert(key());
         }
     }

@@ -20,7 +20,6 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::{ConsumerOffsets, touch};
-use crate::HAS_RAFT;
 use crate::consume::failure::{Failure, Terms};
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::time::{Instant, Now, Unix};
@@ -129,7 +128,7 @@ pub(super) struct InFlightChanges(pub(super) Option<OrdMap<GroupQueue, OrdSet<i6
 
 impl InFlightChanges {
     fn mark<'a>(&mut self, group_queue: &GroupQueue, offsets: impl IntoIterator<Item = &'a i64>) {
-        if let Some(changes) = self.0.as_mut().filter(|_| HAS_RAFT) {
+        if let Some(changes) = self.0.as_mut().filter(|_| cfg!(feature = "raft")) {
             changes.entry(group_queue.clone()).or_default().extend(offsets.into_iter().copied());
         }
     }
