@@ -5,7 +5,7 @@ use crate::play;
 use crate::project::Project;
 use anyhow::{Context, Result};
 use std::path::{self, PathBuf};
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 
 /// Install the `skylark` binary with the playground built in.
 #[derive(clap::Args)]
@@ -20,10 +20,27 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
-    play::build_page(project, Quality::Release).context(
+    let mut dependencies = spawn_dependency_build(project)?;
+    let page = play::build_page(project, Quality::Release);
+    if page.is_err() {
+        drop(dependencies.kill());
+    }
+    page.context(
         "cannot build the playground (to install the server without it, run `cargo install --path native --locked`)",
     )?;
+    project.step("compile the server's dependencies", || Ok(dependencies.wait()?))?;
     project.step("build and install skylark (cargo install)", || project.run(&mut cargo_install(project, args)?))
+}
+
+/// Compiles the server's dependencies at the lowest priority, because most of the playground's build uses only one core.
+///
+/// Cargo cannot build only the dependencies of a package. This build names a playground that does not exist, so the
+/// server's build script fails, and `--keep-going` compiles everything else. `cargo install` reports any other error.
+fn spawn_dependency_build(project: &Project) -> Result<Child> {
+    let mut cargo = project.with_niceness(19).cargo();
+    cargo.args(["build", "--locked", "--release", "--keep-going", "--package", "skylark", "--bin", "skylark"]);
+    cargo.env("SKYLARK_WWW", "../target/no-playground").stdin(Stdio::null()).stderr(Stdio::null());
+    cargo.spawn().context("cannot run cargo")
 }
 
 fn cargo_install(project: &Project, args: &Args) -> Result<Command> {
