@@ -58,6 +58,8 @@ pub(crate) struct Config {
     #[serde(rename = "crate")]
     pub(crate) package: String,
     target: String,
+    /// LLVM's options for link-time optimization.
+    pub(crate) llvm_args: String,
     wasm_opt: Vec<String>,
     /// Maximum size of the tarball, in bytes.
     tarball_limit: u64,
@@ -68,8 +70,8 @@ pub(crate) struct Config {
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Variant {
     pub(crate) features: Vec<String>,
-    /// LLVM inlining threshold, applied when the module is linked.
-    inline_threshold: Option<u32>,
+    /// Replaces [`Config::llvm_args`].
+    llvm_args: Option<String>,
     #[serde(default)]
     inline: bool,
     #[serde(default)]
@@ -151,11 +153,11 @@ fn build_release(project: &Project, toolchain: &WasmToolchain, node: &Node, conf
     let cargo_turn = Mutex::new(());
     let build = |name: &str, variant: &Variant, bindgen: &Path| {
         let (module, features) = (dir.join(format!("{name}.wasm")), variant.features.join(","));
-        let inlining = variant.inline_threshold.map(|limit| format!("-Cllvm-args=-inline-threshold={limit}"));
+        let llvm_args = format!("-Cllvm-args={}", variant.llvm_args.as_ref().unwrap_or(&config.llvm_args));
         let mut options = vec!["--no-default-features", "--features", &features];
         // Cargo writes every variant to the same file, so it cannot tell which variants are up to date.
         let mut inputs = hash_sources(project, toolchain, &config.package, &options)?;
-        options.extend(inlining.iter().flat_map(|option| ["--", option]));
+        options.extend(["--", &llvm_args]);
         inputs ^=
             hash_text(&format!("{:?}", (&options, variant.inline, variant.embed, &config.target, &config.wasm_opt)));
         project.step_if_changed(&format!("build {name}.wasm"), &module, inputs, || {
@@ -258,7 +260,7 @@ pub(crate) fn compile(
 ) -> Result<PathBuf> {
     project.step(&format!("compile {package} for {purpose}"), || {
         let mut cargo = toolchain.cargo(project, "rustc");
-        // LTO and LLVM's `-inline-threshold` need a build without an rlib.
+        // LTO and LLVM's options need a build without an rlib.
         cargo.args(["--quiet", "--profile", quality.profile(), "--package", package, "--lib", "--crate-type=cdylib"]);
         project.run(cargo.args(options))
     })?;

@@ -105,7 +105,8 @@ pub(crate) fn build_wasm(project: &Project, quality: Quality) -> Result<()> {
     let toolchain = WasmToolchain::find_or_set_up(project)?;
     // With the features of the package's development module, the two builds share the core crates.
     let development = ["--features=skylark-core/small,skylark-broker/grpc", "--", "-Cstrip=symbols"];
-    let options: &[&str] = if quality == Quality::Release { &[] } else { &development };
+    let llvm_args = format!("-Cllvm-args={}", build_web::read_config(project)?.llvm_args);
+    let options: &[&str] = if quality == Quality::Release { &["--", &llvm_args] } else { &development };
     let compiled = build_web::compile(project, &toolchain, quality, "skylark-sim", "the Lab", options)?;
     let module = wasm_module(project, quality);
     make_dir(&project.web_target().join("lab"))?;
