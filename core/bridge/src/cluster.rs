@@ -17,8 +17,8 @@ use skylark_client_core::raw::RawBody;
 use skylark_client_core::{Client, ClientConfig, ClientError, ErrorKind, Event};
 use skylark_core::ids::{ConnAddrs, ConnId, LinkId, RequestId};
 use skylark_core::machine::{Machine, NoSlice};
+use skylark_core::ordered::OrdMap;
 use skylark_core::output::Output;
-use skylark_core::sorted::Map;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::bridge::BridgeState;
 use skylark_core::wire::codes::Code;
@@ -96,9 +96,9 @@ pub struct Cluster {
     pub routes: Routes,
     /// The index of the NameServer in use.
     namesrv: usize,
-    servers: Map<Arc<str>, Server>,
-    dials: Map<LinkId, Arc<str>>,
-    pending: Map<Ticket, (Owner, Arc<str>)>,
+    servers: OrdMap<Arc<str>, Server>,
+    dials: OrdMap<LinkId, Arc<str>>,
+    pending: OrdMap<Ticket, (Owner, Arc<str>)>,
     last_ticket: u64,
     keepalive_ms: u64,
     seed: u64,
@@ -205,9 +205,9 @@ impl Cluster {
             client,
             routes: Routes::new(side, seed, now.mono),
             namesrv: (seed % endpoint.namesrvs.len() as u64) as usize,
-            servers: Map::new(),
-            dials: Map::new(),
-            pending: Map::new(),
+            servers: OrdMap::new(),
+            dials: OrdMap::new(),
+            pending: OrdMap::new(),
             last_ticket: side as u64,
             keepalive_ms,
             seed,

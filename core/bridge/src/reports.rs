@@ -5,7 +5,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use skylark_core::sorted::Map;
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::codes::Code;
@@ -26,7 +26,7 @@ const REPEAT_MS: u64 = 10_000;
 #[derive(Debug, Default)]
 pub struct Reports {
     /// The state of each master on its current connection.
-    masters: Map<Arc<str>, Master>,
+    masters: OrdMap<Arc<str>, Master>,
     /// The last status that was reported.
     status: Vec<u8>,
     pub check_at: Instant,
@@ -58,7 +58,7 @@ impl Reports {
             cluster.routes.invalidate(ALL_BROKERS);
         }
         for address in addresses {
-            let master = self.masters.get_or_insert_with(address.clone(), Master::default);
+            let master = self.masters.entry(address.clone()).or_default();
             if status != self.status {
                 master.report_at = now.mono;
             }

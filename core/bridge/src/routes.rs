@@ -8,7 +8,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use skylark_core::sorted::Map;
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::bridge::BridgeState;
 use skylark_core::wire::body::placement::Route;
@@ -36,10 +36,10 @@ const ACTIVE_REFRESH_MS: (u64, u64) = (30_000, 600_000);
 #[derive(Debug)]
 pub struct Routes {
     side: Side,
-    lookups: Map<Arc<str>, Lookup>,
-    masters: Map<String, Arc<str>>,
+    lookups: OrdMap<Arc<str>, Lookup>,
+    masters: OrdMap<String, Arc<str>>,
     /// The new name of each broker whose log a lane has found under another name.
-    renamed: Map<String, String>,
+    renamed: OrdMap<String, String>,
     /// The only broker that the cluster can have, which succeeds every other name.
     sole_broker: Option<String>,
     seed: u64,
@@ -71,9 +71,9 @@ impl Routes {
     pub fn new(side: Side, seed: u64, now: Instant) -> Self {
         Self {
             side,
-            lookups: Map::new(),
-            masters: Map::new(),
-            renamed: Map::new(),
+            lookups: OrdMap::new(),
+            masters: OrdMap::new(),
+            renamed: OrdMap::new(),
             sole_broker: None,
             seed,
             changed_at: now,
@@ -114,7 +114,7 @@ impl Routes {
     }
 
     /// Returns the last known master of each broker.
-    pub const fn masters(&self) -> &Map<String, Arc<str>> {
+    pub const fn masters(&self) -> &OrdMap<String, Arc<str>> {
         &self.masters
     }
 

@@ -10,7 +10,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use skylark_core::sorted::Map;
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::bridge::BridgeState;
 use skylark_core::wire::body::lane::LaneState;
@@ -30,7 +30,7 @@ const RETRY_MS: u64 = 1_000;
 pub struct Saved {
     /// The name of each value's lane, and the text to save. The index is the value's key.
     values: Vec<(String, Option<String>)>,
-    masters: Map<String, Master>,
+    masters: OrdMap<String, Master>,
     /// The current store ID, or the seed for the first one.
     store: u64,
 }
@@ -68,7 +68,7 @@ enum State {
 
 impl Saved {
     pub fn new(bridge: &str, seed: u64) -> Self {
-        Self { values: Vec::from([(format!("{bridge}:store"), None)]), masters: Map::new(), store: seed }
+        Self { values: Vec::from([(format!("{bridge}:store"), None)]), masters: OrdMap::new(), store: seed }
     }
 
     /// Adds a value, and returns its key. Must be called before [`Self::advance`].

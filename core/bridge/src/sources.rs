@@ -9,7 +9,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use skylark_core::sorted::Map;
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::Unix;
 use skylark_core::wire::lane::MAX_POSITION;
 
@@ -23,7 +23,7 @@ const RETIRED_DAYS: u64 = 7;
 #[derive(Debug)]
 pub struct Sources {
     cluster: u32,
-    brokers: Map<String, Source>,
+    brokers: OrdMap<String, Source>,
     /// The newest [`Routes::replaced_at`] that needs no further report, or `None` before a new mapping's first route.
     reported_at: Option<u64>,
 }
@@ -47,7 +47,7 @@ struct Source {
 
 impl Sources {
     pub fn new(cluster: &str) -> Self {
-        Self { cluster: mix_text(0, cluster) as u32, brokers: Map::new(), reported_at: None }
+        Self { cluster: mix_text(0, cluster) as u32, brokers: OrdMap::new(), reported_at: None }
     }
 
     /// Adds the brokers of a saved list. [`Self::update`] must follow.
@@ -85,7 +85,7 @@ impl Sources {
         let (rank, mut newest) = (self.names().count() + 1, 0);
         for queues in &route.queues {
             let source =
-                self.brokers.get_or_insert_with(queues.broker.clone(), || Source { rank, ..Source::default() });
+                self.brokers.entry(queues.broker.clone()).or_insert_with(|| Source { rank, ..Source::default() });
             (source.is_foreign, newest) = (false, newest.max(source.rank));
             source.is_former &= !is_drain;
         }

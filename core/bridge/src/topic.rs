@@ -5,7 +5,7 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use skylark_core::sorted::Map;
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::body::bridge::{BridgeState, BridgedTopic, Direction};
 use skylark_core::wire::body::placement::is_absent;
@@ -64,7 +64,7 @@ pub struct Topic {
     absence: Option<Fault>,
     absence_check_at: Instant,
     /// The pulls that are in flight to those brokers.
-    absence_checks: Map<String, Ticket>,
+    absence_checks: OrdMap<String, Ticket>,
     /// Why some of the source's queues have no lane.
     fault: Option<Fault>,
     /// Whether no broker has had the source topic yet.
@@ -73,7 +73,7 @@ pub struct Topic {
     /// The checks for a new queue that are in flight, each with its broker.
     checks: Vec<(Ticket, String)>,
     /// The last result of that check on each broker.
-    unlisted_ends: Map<String, i64>,
+    unlisted_ends: OrdMap<String, i64>,
     /// During a drain, the scan for removed queues on each source broker.
     scans: Vec<Scan>,
 }
@@ -120,14 +120,14 @@ impl Topic {
             gone: Vec::new(),
             absence: None,
             absence_check_at: Instant(0),
-            absence_checks: Map::new(),
+            absence_checks: OrdMap::new(),
             names,
             lanes: Vec::new(),
             fault: None,
             is_missing: false,
             check_at: Instant(0),
             checks: Vec::new(),
-            unlisted_ends: Map::new(),
+            unlisted_ends: OrdMap::new(),
             scans: Vec::new(),
         }
     }

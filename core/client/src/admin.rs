@@ -8,8 +8,9 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use skylark_core::ordered::OrdMap;
 use skylark_core::record::{Record, RecordError, sys_flag};
-use skylark_core::sorted::{self, Map};
+use skylark_core::sorted;
 use skylark_core::time::{Now, Unix};
 use skylark_core::wire::WireError;
 use skylark_core::wire::body::{
@@ -55,7 +56,7 @@ struct AdminCall {
 
 #[derive(Debug, Default)]
 pub(super) struct AdminCalls {
-    calls: Map<AdminId, AdminCall>,
+    calls: OrdMap<AdminId, AdminCall>,
     next: u64,
 }
 

@@ -14,7 +14,7 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use skylark_core::sorted::Map;
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::codes::{self, Code, Language};
 use skylark_core::wire::request::Request;
@@ -45,7 +45,7 @@ struct BrokerHeartbeat {
 #[derive(Debug, Default)]
 pub(super) struct HeartbeatState {
     version: u64,
-    brokers: Map<String, BrokerHeartbeat>,
+    brokers: OrdMap<String, BrokerHeartbeat>,
 }
 
 impl HeartbeatState {
@@ -127,7 +127,7 @@ impl Client {
             return;
         }
         let version = self.heartbeats.version;
-        let broker = self.heartbeats.brokers.get_or_insert_with(address.to_string(), BrokerHeartbeat::default);
+        let broker = self.heartbeats.brokers.entry(address.to_string()).or_default();
         (broker.sent, broker.attempted) = (version, version);
         let purpose = Purpose::Heartbeat { address: address.to_string(), version };
         self.send_heartbeat_with(now, address, self.consumers.describe(), purpose);

@@ -10,7 +10,8 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use skylark_core::sorted::{self, Map, Set};
+use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::sorted;
 use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::body::{TopicRoute, placement};
 use skylark_core::wire::light::LiteTopic;
@@ -28,7 +29,7 @@ pub(super) const DEFAULT_QUEUES: i32 = 4;
 const MISSING_BROKER_MS: u64 = 120_000;
 
 /// The addresses of the master and slaves that share one broker name, keyed by broker ID. ID 0 is the master.
-pub(super) type Addresses = Map<i64, String>;
+pub(super) type Addresses = OrdMap<i64, String>;
 
 #[derive(Debug, Default)]
 pub(super) struct CachedRoute {
@@ -46,7 +47,7 @@ pub(super) struct CachedRoute {
     pub(super) keyed: Vec<MessageQueue>,
     /// The readable queues, sorted.
     pub(super) read: Vec<MessageQueue>,
-    pub(super) brokers: Set<Arc<str>>,
+    pub(super) brokers: OrdSet<Arc<str>>,
     /// The brokers that share the topic's deduplication keys.
     pub(super) dedup_brokers: Vec<Arc<str>>,
     /// The broker that holds the topic's lite topics. It stays the same while that broker is missing from the route,
@@ -96,8 +97,8 @@ impl CachedRoute {
 
 #[derive(Debug, Default)]
 pub(super) struct Routes {
-    pub(super) topics: Map<Arc<str>, CachedRoute>,
-    brokers: Map<Arc<str>, Addresses>,
+    pub(super) topics: OrdMap<Arc<str>, CachedRoute>,
+    brokers: OrdMap<Arc<str>, Addresses>,
 }
 
 impl Routes {
@@ -114,7 +115,7 @@ impl Routes {
     /// Stores a route. Returns `true` if the readable queues or any broker address changed.
     pub(super) fn update(&mut self, name: &Arc<str>, route: &TopicRoute, from_default: bool) -> bool {
         let mut changed = false;
-        let mut brokers = Set::new();
+        let mut brokers = OrdSet::new();
         for broker in &route.brokers {
             let key: Arc<str> = Arc::from(broker.name.as_str());
             let addresses: Addresses = broker.addresses.iter().map(|(id, address)| (*id, address.clone())).collect();
@@ -230,7 +231,7 @@ impl Routes {
     }
 
     /// Returns the addresses of all known masters, and also of slaves if `with_slaves` is set.
-    pub(super) fn addresses(&self, with_slaves: bool) -> Set<String> {
+    pub(super) fn addresses(&self, with_slaves: bool) -> OrdSet<String> {
         self.brokers
             .values()
             .flat_map(|addresses| addresses.iter())
@@ -259,7 +260,7 @@ impl Routes {
 
     /// Removes brokers that are no longer in any topic's route.
     pub(super) fn remove_unused(&mut self) {
-        let used: Set<Arc<str>> = self.topics.values().flat_map(|topic| topic.brokers.iter().cloned()).collect();
+        let used: OrdSet<Arc<str>> = self.topics.values().flat_map(|topic| topic.brokers.iter().cloned()).collect();
         self.brokers.retain(|name, _| used.contains(name));
     }
 }

@@ -9,7 +9,7 @@ use alloc::collections::BinaryHeap;
 use core::cmp::Reverse;
 
 use skylark_core::ids::LinkId;
-use skylark_core::sorted::Map;
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::Instant;
 
 use super::{AssignId, GroupId, SendId};
@@ -59,7 +59,7 @@ const STALE_SLACK: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct Timers {
     heap: BinaryHeap<Reverse<(Instant, Timer)>>,
-    deadlines: Map<Timer, Instant>,
+    deadlines: OrdMap<Timer, Instant>,
 }
 
 impl Timers {

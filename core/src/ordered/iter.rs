@@ -115,12 +115,6 @@ impl<K, V> Clone for Keys<'_, K, V> {
     }
 }
 
-impl<K, V> Clone for Values<'_, K, V> {
-    fn clone(&self) -> Self {
-        Self(self.0.clone())
-    }
-}
-
 impl<K, V> IntoIterator for OrdMap<K, V> {
     type Item = (K, V);
     type IntoIter = IntoIter<K, V>;

@@ -1,4 +1,4 @@
-//! An ordered map and set for large tables, which generate a fraction of the code of `BTreeMap` and `BTreeSet`.
+//! An ordered map and set, which generate a fraction of the code of `BTreeMap` and `BTreeSet`.
 //!
 //! The servers have about 170 kinds of table, and the compiler generates a map's code for each kind. An [`OrdMap`] is a
 //! B-tree with only two levels: a sorted list of sorted chunks of up to 4 KiB. A lookup takes logarithmic time. An insertion
@@ -118,7 +118,7 @@ impl<K, V> OrdMap<K, V> {
         }
     }
 
-    fn insert_at(&mut self, (mut chunk, mut index): Position, entry: (K, V)) -> &mut V {
+    fn insert_at(&mut self, (mut chunk, mut index): Position, entry: (K, V)) -> &mut (K, V) {
         if self.chunks.is_empty() {
             self.chunks.reserve_exact(1);
             self.chunks.insert(0, Vec::new());
@@ -134,7 +134,7 @@ impl<K, V> OrdMap<K, V> {
         self.len += 1;
         let entries = &mut self.chunks[chunk];
         entries.insert(index, entry);
-        &mut entries[index].1
+        &mut entries[index]
     }
 
     fn remove_at(&mut self, (chunk, index): Position) -> (K, V) {
@@ -260,6 +260,19 @@ impl<K: Ord, V> OrdMap<K, V> {
         Entry { found: self.find(&key), map: self, key }
     }
 
+    /// Returns the stored key and the value for `key`, inserting the entry from `make` first if the key is missing. The
+    /// key is borrowed, so finding an existing entry does not allocate.
+    pub fn get_or_insert_entry<Q: Ord + ?Sized>(&mut self, key: &Q, make: impl FnOnce() -> (K, V)) -> (&K, &mut V)
+    where
+        K: Borrow<Q>,
+    {
+        let (key, value) = match self.find(key) {
+            Ok((chunk, index)) => &mut self.chunks[chunk][index],
+            Err(at) => self.insert_at(at, make()),
+        };
+        (key, value)
+    }
+
     pub fn remove_entry<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<(K, V)>
     where
         K: Borrow<Q>,
@@ -317,7 +330,7 @@ impl<'a, K, V> Entry<'a, K, V> {
     pub fn or_insert_with(self, make: impl FnOnce() -> V) -> &'a mut V {
         match self.found {
             Ok((chunk, index)) => &mut self.map.chunks[chunk][index].1,
-            Err(at) => self.map.insert_at(at, (self.key, make())),
+            Err(at) => &mut self.map.insert_at(at, (self.key, make())).1,
         }
     }
 

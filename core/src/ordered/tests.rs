@@ -34,7 +34,8 @@ proptest! {
                 6..8 => keys.for_each(|key| assert_eq!(map.remove(&key), model.remove(&key))),
                 8 => keys.rev().for_each(|key| assert_eq!(map.remove_entry(&key), model.remove_entry(&key))),
                 9 => keys.for_each(|_| assert_eq!(map.pop_first(), model.pop_first())),
-                10..12 => {
+                10 => assert_eq!(map.get_or_insert_entry(&key, || (key, value)), (&key, model.entry(key).or_insert(value))),
+                11 => {
                     let expected = model.entry(key).and_modify(|value| value[0] += 1).or_insert(value);
                     assert_eq!(map.entry(key).and_modify(|value| value[0] += 1).or_insert(value), expected);
                 }

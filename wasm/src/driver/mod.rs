@@ -25,13 +25,13 @@ use js_sys::Uint8Array;
 use skylark_core::backend::StoreRequest;
 use skylark_core::ids::{ConnAddrs, ConnId, LinkId};
 use skylark_core::machine::Machine;
+use skylark_core::ordered::OrdMap;
 use skylark_core::output::Output;
 #[cfg(feature = "member")]
 use skylark_core::output::Resync;
 #[cfg(feature = "broker")]
 use skylark_core::output::ServerEvent;
 use skylark_core::session::Session;
-use skylark_core::sorted::Map;
 use skylark_core::time::{Instant, Now, Unix};
 use wasm_bindgen::prelude::*;
 
@@ -127,7 +127,7 @@ struct State<M: WasmMachine> {
     machine: M,
     #[cfg(feature = "embedded")]
     sessions: sessions::Sessions<M::LogSlice>,
-    conns: Map<ConnId, Conn>,
+    conns: OrdMap<ConnId, Conn>,
     last_conn: u64,
     timer: Option<Timer>,
     /// Number of client API calls from JavaScript since `Driver::run_iteration` last ran. If it is nonzero, another
@@ -166,7 +166,7 @@ impl<M: WasmMachine, H: Host<M::Event>> Driver<M, H> {
     pub(crate) fn new(machine: M, host: H) -> Self {
         let state = State {
             machine,
-            conns: Map::new(),
+            conns: OrdMap::new(),
             #[cfg(feature = "embedded")]
             sessions: sessions::Sessions::new(),
             last_conn: 0,

@@ -13,8 +13,8 @@ use alloc::vec::Vec;
 use crate::machine::not_master;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::{Call, ConnId};
+use skylark_core::ordered::OrdMap;
 use skylark_core::output::Output;
-use skylark_core::sorted::Map;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::MessageQueue;
 use skylark_core::wire::body::consume_stats::{encode_queue_offset_list, encode_queue_offsets};
@@ -102,7 +102,7 @@ impl<S: Store> Broker<S> {
             let offset = if reset.at < 0 {
                 Ok(self.log.queues().bounds(reset.key, *id).max as i64)
             } else {
-                self.log.offset_at((reset.key, *id), Unix(reset.at), Boundary::Lower, &mut Map::new())
+                self.log.offset_at((reset.key, *id), Unix(reset.at), Boundary::Lower, &mut OrdMap::new())
             };
             match offset {
                 Ok(offset) => reset.offsets.push(offset.max(self.expired_end(reset.key, *id) as i64)),

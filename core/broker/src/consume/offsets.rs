@@ -8,7 +8,7 @@ use super::source::Source;
 use crate::machine::not_master;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::Call;
-use skylark_core::sorted::Map;
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::Unix;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::light::addressed_topic;
@@ -28,11 +28,11 @@ struct OffsetSearch {
 }
 
 /// The store times that a search by time has read so far, by queue offset.
-pub(crate) type Probes = Map<u64, Option<Unix>>;
+pub(crate) type Probes = OrdMap<u64, Option<Unix>>;
 
 impl OffsetSearch {
     const fn new(call: Call, source: Source, kind: SearchKind) -> Self {
-        Self { call, source, kind, probes: Map::new() }
+        Self { call, source, kind, probes: OrdMap::new() }
     }
 }
 

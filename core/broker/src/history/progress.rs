@@ -7,7 +7,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 
 use super::samples::TopList;
-use skylark_core::sorted::Map;
+use skylark_core::ordered::OrdMap;
 
 /// A consumer group's share of a sample.
 #[derive(Clone, Debug)]
@@ -44,13 +44,13 @@ struct Group {
     lag: u64,
     /// Number of messages consumed in this interval.
     consumed: u64,
-    topics: Map<String, Pair>,
+    topics: OrdMap<String, Pair>,
 }
 
 /// The measured state of all consumer groups.
 #[derive(Debug, Default)]
 pub struct Progress {
-    groups: Map<Arc<str>, Group>,
+    groups: OrdMap<Arc<str>, Group>,
     /// The number of the interval in progress.
     interval: u64,
     /// The number of the first interval in which progress counts again after a catch-up.

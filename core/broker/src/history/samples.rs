@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use super::events::{EventKind, Events};
 use super::progress::{GroupSample, Progress};
 use skylark_core::ids::LogPos;
-use skylark_core::sorted::Set;
+use skylark_core::ordered::OrdSet;
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_store::consume_queue::TopicKey;
 
@@ -85,7 +85,7 @@ pub struct History {
     pub progress: Progress,
     /// The connected groups that have offsets in a topic that they do not subscribe to. Such a topic counts toward the lag
     /// again when the group's last member leaves.
-    pub partly_subscribed: Set<String>,
+    pub partly_subscribed: OrdSet<String>,
     /// Number of messages added to user topics from the start to the end of the last interval.
     pub total_added: u64,
     /// The log position from which the records are this broker's own, as long as it is a master.
@@ -119,7 +119,7 @@ impl History {
             samples: VecDeque::new(),
             events: Events::default(),
             progress: Progress::default(),
-            partly_subscribed: Set::default(),
+            partly_subscribed: OrdSet::default(),
             total_added: 0,
             own_from: log_end,
             saw_old_message: false,

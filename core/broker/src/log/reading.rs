@@ -3,8 +3,8 @@
 
 use super::Log;
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ordered::OrdMap;
 use skylark_core::record::decode::{MIN_RECORD_BYTES, POSITION, Record};
-use skylark_core::sorted::Map;
 use skylark_core::time::Unix;
 use skylark_core::wire::request::Boundary;
 use skylark_store::consume_queue::CqUnit;
@@ -132,7 +132,7 @@ impl<S: Store, A> Log<S, A> {
         (topic, queue_id): (TopicKey, u32),
         at: Unix,
         boundary: Boundary,
-        probes: &mut Map<QueueOffset, Option<Unix>>,
+        probes: &mut OrdMap<QueueOffset, Option<Unix>>,
     ) -> Result<i64, CacheMiss> {
         let OffsetRange { min, max } = self.queues.bounds(topic, queue_id);
         let (mut low, mut high) = (min, max);

@@ -15,7 +15,7 @@ use pulls::HeldPull;
 use reads::ParkedReads;
 
 use super::consume::source::Source;
-use skylark_core::sorted::Set;
+use skylark_core::ordered::OrdSet;
 use skylark_store::CacheMiss;
 
 /// All suspended requests. `F` is the callback that resumes a request once its data has been read from storage.
@@ -28,7 +28,7 @@ pub struct ParkedRequests<F> {
     /// Storage reads in progress, with the requests that wait for their data.
     pub loads: Loads<F>,
     /// The loads that repeated sends have started since the last periodic scan.
-    pub dedup_loads: Set<CacheMiss>,
+    pub dedup_loads: OrdSet<CacheMiss>,
     /// The group and the queue of each commit that waits for a load. Entries outlive their loads.
     pub commits: Vec<(String, Source, CacheMiss)>,
 }
@@ -39,7 +39,7 @@ impl<F> Default for ParkedRequests<F> {
             pulls: ParkedReads::default(),
             pops: ParkedReads::default(),
             loads: Loads::default(),
-            dedup_loads: Set::new(),
+            dedup_loads: OrdSet::new(),
             commits: Vec::new(),
         }
     }

@@ -21,8 +21,8 @@ use alloc::vec::Vec;
 
 use skylark_core::ids::{ConnId, LinkId, RequestId};
 use skylark_core::machine::NoSlice;
+use skylark_core::ordered::OrdMap;
 use skylark_core::output::Output;
-use skylark_core::sorted::Map;
 use skylark_core::time::Instant;
 use skylark_core::wire::encode;
 use skylark_core::wire::request::Request;
@@ -99,11 +99,11 @@ struct InFlightRequest {
 
 #[derive(Debug, Default)]
 pub(super) struct Connections {
-    by_address: Map<Arc<str>, Link>,
-    dials: Map<LinkId, Arc<str>>,
-    conns: Map<ConnId, Conn>,
+    by_address: OrdMap<Arc<str>, Link>,
+    dials: OrdMap<LinkId, Arc<str>>,
+    conns: OrdMap<ConnId, Conn>,
     /// The in-flight requests. They are boxed because the map is a sorted vector, which shifts entries on removal.
-    requests: Map<RequestId, Box<InFlightRequest>>,
+    requests: OrdMap<RequestId, Box<InFlightRequest>>,
     next_request: i32,
     next_link: u32,
     connect_timeout: u64,

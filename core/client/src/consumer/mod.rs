@@ -35,7 +35,7 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use skylark_core::sorted::{Map, Set};
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::names::READER_GROUP;
 use skylark_core::wire::types::{ConsumerData, Subscription};
@@ -80,9 +80,9 @@ pub(super) struct TopicSubscription {
     warned: u8,
     /// The queues in the topic's first route after subscribing. A queue that appears later contains only messages newer
     /// than the subscription, so it is read from its start.
-    pub(super) initial_queues: Option<Set<MessageQueue>>,
+    pub(super) initial_queues: Option<OrdSet<MessageQueue>>,
     progress: GroupProgress,
-    pub(super) assigned: Map<MessageQueue, AssignId>,
+    pub(super) assigned: OrdMap<MessageQueue, AssignId>,
     pub(super) member_query: MemberQuery,
     /// Whether the assignment changed and the consumer has not been notified yet.
     pub(super) unreported: bool,
@@ -116,7 +116,7 @@ pub(super) enum MemberQuery {
 pub(super) struct Group {
     pub(super) name: Arc<str>,
     pub(super) broadcast: bool,
-    pub(super) subs: Map<Arc<str>, TopicSubscription>,
+    pub(super) subs: OrdMap<Arc<str>, TopicSubscription>,
     /// The client numbers each version of its heartbeat contents. This is the first version that includes the group's
     /// current subscriptions. A broker has those subscriptions once it has confirmed this version or a later one.
     pub(super) min_version: u64,
@@ -127,14 +127,14 @@ pub(super) struct Group {
 
 #[derive(Debug, Default)]
 pub(super) struct Consumers {
-    pub(super) groups: Map<GroupId, Group>,
-    by_id: Map<ConsumerId, (GroupId, Arc<str>)>,
-    pub(super) assigned: Map<AssignId, ProcessQueue>,
+    pub(super) groups: OrdMap<GroupId, Group>,
+    by_id: OrdMap<ConsumerId, (GroupId, Arc<str>)>,
+    pub(super) assigned: OrdMap<AssignId, ProcessQueue>,
     /// Consumers that were unsubscribed, and that leave once their acks and nacks have reached the broker. Each has
     /// the time at which it leaves regardless.
-    settling: Map<ConsumerId, Instant>,
+    settling: OrdMap<ConsumerId, Instant>,
     /// Consumers that are leaving, each with the number of responses that it still waits for.
-    leaving: Map<ConsumerId, usize>,
+    leaving: OrdMap<ConsumerId, usize>,
     next_group: u32,
     next_consumer: u32,
     pub(super) next_assign: u64,
@@ -398,7 +398,7 @@ impl Client {
     }
 
     fn record_initial_queues(&mut self, now: Now, topic: &Arc<str>) {
-        let queues: Set<MessageQueue> = self.routes.topic(topic).read.iter().cloned().collect();
+        let queues: OrdSet<MessageQueue> = self.routes.topic(topic).read.iter().cloned().collect();
         for group in self.consumers.groups.values_mut() {
             if let Some(sub) = group.subs.get_mut(topic) {
                 sub.initial_queues.get_or_insert_with(|| queues.clone());
@@ -478,7 +478,7 @@ impl TopicSubscription {
             skipped: 0,
             warned: 0,
             initial_queues: None,
-            assigned: Map::new(),
+            assigned: OrdMap::new(),
             member_query: MemberQuery::Idle,
             // The first assignment is reported even if it is empty, because it signals that the consumer has joined its
             // group.

@@ -5,7 +5,7 @@ use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use skylark_core::sorted::Map;
+use skylark_core::ordered::OrdMap;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::light::LiteTopic;
 use skylark_core::wire::names::READER_GROUP;
@@ -118,9 +118,10 @@ impl Client {
             let id = GroupId(self.consumers.next_group);
             let name: Arc<str> = Arc::from(group);
             let broadcast = options.broadcast;
-            self.consumers
-                .groups
-                .insert(id, Group { name, broadcast, subs: Map::new(), min_version: 0, rebalances_until: Instant(0) });
+            self.consumers.groups.insert(
+                id,
+                Group { name, broadcast, subs: OrdMap::new(), min_version: 0, rebalances_until: Instant(0) },
+            );
             id
         });
         self.consumers.next_consumer += 1;
@@ -145,7 +146,7 @@ impl Client {
             SubscribeOptions { tags: "*".to_string(), sql: false, from, ordered: false, ..options.clone() };
         let mut names = Vec::from([topic.clone()]);
         if !entry.broadcast && !is_pop {
-            entry.subs.get_or_insert_with(retry.clone(), || TopicSubscription::new(None, retry_options, version));
+            entry.subs.entry(retry.clone()).or_insert_with(|| TopicSubscription::new(None, retry_options, version));
             names.push(retry);
         }
         let sub = TopicSubscription {

@@ -24,10 +24,10 @@ use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr};
 
 use skylark_core::ids::RequestId;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::record::properties::LITE_TOPIC;
 use skylark_core::record::unique_key::UniqueKeys;
 use skylark_core::record::{batch, java_hash, sys_flag};
-use skylark_core::sorted::{Map, Set};
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_core::wire::body::placement::{MAX_KEY_ROUTE_AGE_MS, dedup_broker};
 use skylark_core::wire::reply::Dedup;
@@ -124,7 +124,7 @@ struct PendingSend {
 #[derive(Debug)]
 pub(super) struct Producers {
     /// The pending sends. They are boxed because the map is a sorted vector, which shifts entries on removal.
-    sends: Map<SendId, Box<PendingSend>>,
+    sends: OrdMap<SendId, Box<PendingSend>>,
     /// Total size of the bodies in `sends`, in bytes, excluding internal sends.
     bytes: usize,
     /// The number of internal sends in `sends`. They do not count toward the application's limits.
@@ -132,9 +132,9 @@ pub(super) struct Producers {
     /// Total size of the bodies of the internal sends, in bytes.
     internal_bytes: usize,
     next: u64,
-    groups: Set<Arc<str>>,
+    groups: OrdSet<Arc<str>>,
     /// The round-robin position for each producer group and topic.
-    cursors: Map<(Arc<str>, Arc<str>), usize>,
+    cursors: OrdMap<(Arc<str>, Arc<str>), usize>,
     keys: UniqueKeys,
     /// The time at which the retry backoff ends. All sends share it, so that their retries use a single connection
     /// attempt.
@@ -143,7 +143,7 @@ pub(super) struct Producers {
     throttled_until: Instant,
     faulty: FaultyBrokers,
     /// Whether each broker has checked the order of the last send that asked for it.
-    ordering_brokers: Map<Arc<str>, bool>,
+    ordering_brokers: OrdMap<Arc<str>, bool>,
     /// `false` if no send waits for its turn.
     may_have_waiters: bool,
 }
@@ -220,7 +220,7 @@ impl Producers {
     pub(super) fn new(config: &ClientConfig, random: &mut Random) -> Self {
         let ip = config.ip.unwrap_or_else(|| IpAddr::V4(Ipv4Addr::from_bits(random.next() as u32)));
         let keys = UniqueKeys::new(ip, config.pid, random.next() as u32, random.next() as u16);
-        let (sends, groups, cursors) = (Map::new(), Set::new(), Map::new());
+        let (sends, groups, cursors) = (OrdMap::new(), OrdSet::new(), OrdMap::new());
         Self {
             sends,
             bytes: 0,
@@ -233,7 +233,7 @@ impl Producers {
             retry_at: Instant(0),
             throttled_until: Instant(0),
             faulty: FaultyBrokers::default(),
-            ordering_brokers: Map::new(),
+            ordering_brokers: OrdMap::new(),
             may_have_waiters: false,
         }
     }
@@ -546,7 +546,7 @@ impl Client {
         // A selection has its own cursor, because an ordinary send can follow it and would then skip every other queue.
         let is_select = matches!(send.step.as_deref(), Some(LaneStep::Select));
         let key = (if is_select { Arc::from("") } else { send.group.clone() }, send.topic.clone());
-        let cursor = self.producers.cursors.get_or_insert_with(key, || self.random.below(u32::MAX as usize));
+        let cursor = self.producers.cursors.entry(key).or_insert_with(|| self.random.below(u32::MAX as usize));
         let mut attempt_deadline = deadline;
         let queue = if let Some(queue) = &send.fixed_queue {
             Some(queue.clone())

@@ -11,7 +11,6 @@ use skylark_core::auth::Principal;
 use skylark_core::config::limit_reached;
 use skylark_core::ids::ConnId;
 use skylark_core::ordered::OrdMap;
-use skylark_core::sorted::Map;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::types::Subscription;
@@ -47,8 +46,8 @@ pub struct MemoryDelta {
 #[derive(Debug, Default)]
 pub struct MemoryBudget {
     pub total: usize,
-    connections: Map<ConnId, (Principal, usize)>,
-    users: Map<Arc<str>, usize>,
+    connections: OrdMap<ConnId, (Principal, usize)>,
+    users: OrdMap<Arc<str>, usize>,
     subjects: OrdMap<Arc<str>, usize>,
     all_subjects: usize,
 }
@@ -92,7 +91,7 @@ impl MemoryBudget {
     /// Adds the memory growth in `delta` to the total usage, and to the usage of a connection and its user.
     pub fn charge(&mut self, conn: ConnId, principal: &Principal, delta: MemoryDelta) {
         self.total += delta.total;
-        let (owner, used) = self.connections.get_or_insert_with(conn, || (principal.clone(), 0));
+        let (owner, used) = self.connections.entry(conn).or_insert_with(|| (principal.clone(), 0));
         owner.clone_from(principal);
         *used += delta.connection;
         self.charge_user(principal, delta.connection);
@@ -100,7 +99,7 @@ impl MemoryBudget {
 
     fn charge_user(&mut self, principal: &Principal, bytes: usize) {
         if let Principal::User(name) = principal {
-            *self.users.get_or_insert_with(Arc::clone(name), || 0) += bytes;
+            *self.users.entry(Arc::clone(name)).or_default() += bytes;
         } else if let Principal::Token(subject) = principal {
             *self.subjects.entry(Arc::clone(&subject.name)).or_default() += bytes;
             self.all_subjects += bytes;

@@ -27,7 +27,7 @@ use super::filter::Filter;
 use skylark_core::auth::Principal;
 use skylark_core::ids::ConnId;
 use skylark_core::ordered::{OrdMap, OrdSet};
-use skylark_core::sorted::{Set, sort};
+use skylark_core::sorted::sort;
 use skylark_core::time::Instant;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::types::{ConsumerData, Heartbeat, Subscription};
@@ -220,7 +220,7 @@ pub struct ConnectedGroups {
     duplicate: Option<ConnId>,
     /// Connections on which the broker has refused a consumer group in a heartbeat. The broker logs only the first such
     /// refusal per connection.
-    refused: Set<ConnId>,
+    refused: OrdSet<ConnId>,
 }
 
 impl ConnectedGroups {

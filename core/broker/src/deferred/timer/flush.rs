@@ -6,8 +6,8 @@ use core::mem::take;
 use super::{FLUSH_MS, TimerFlush, TimerWheel};
 use crate::deferred::RETRY_MS;
 use skylark_core::ids::LogPos;
+use skylark_core::ordered::OrdSet;
 use skylark_core::record::delay::{PRECISION_MS, slot_of};
-use skylark_core::sorted::Set;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::types::DataVersion;
 use skylark_store::timer::{DEFAULT, Slot, TimerCheckpoint, TimerLogUnit, TimerWrite, next_position};
@@ -50,7 +50,7 @@ impl TimerWheel {
             self.near.values().filter(|unit| timer::slot_for(unit) <= last_started).copied().collect();
         // A recall request takes effect when its slot starts. Save it again if the slot is unfinished, or the recalled
         // message would be delivered after the restart.
-        let unfinished: Set<i64> = undelivered.iter().map(timer::slot_for).collect();
+        let unfinished: OrdSet<i64> = undelivered.iter().map(timer::slot_for).collect();
         let recalls = self.recalled.values().filter(|recall| unfinished.contains(&recall.slot));
         let recalls: Vec<TimerLogUnit> = recalls.filter_map(|recall| recall.unit).collect();
         for unit in undelivered.into_iter().chain(recalls) {
