@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::frame;
-use crate::proto::{ChangeInvisibleDurationResponse, Status};
+use crate::proto::{ChangeInvisibleDurationResponse, Status, StatusResponse};
 
 macro_rules! methods {
     ($($name:ident,)*) => {
@@ -56,17 +56,10 @@ methods! {
     NotifyClientTermination,
 }
 
-/// The status is field 1 of every response, so this message decodes as the response of any method.
-#[derive(Clone, PartialEq, prost::Message)]
-struct Failure {
-    #[prost(message, optional, tag = "1")]
-    status: Option<Status>,
-}
-
 impl Method {
     /// Returns this method's framed response with only a status.
     pub fn failure(self, status: Status) -> Bytes {
-        frame::encode(&Failure { status: Some(status) })
+        frame::encode(&StatusResponse { status: Some(status) })
     }
 
     /// Like [`Self::failure`], for a call whose request is available. A ChangeInvisibleDuration response repeats the

@@ -63,6 +63,10 @@ fn every_message_of_an_official_client_is_encoded_again_byte_for_byte() {
         ($name:expr, $bytes:expr, $($kind:ident)*) => {
             match $name {
                 $(stringify!($kind) => proto::$kind::decode($bytes).unwrap().encode_to_vec(),)*
+                "EndTransactionResponse" | "ForwardMessageToDeadLetterQueueResponse" | "HeartbeatResponse"
+                | "NotifyClientTerminationResponse" | "SyncLiteSubscriptionResponse" => {
+                    proto::StatusResponse::decode($bytes).unwrap().encode_to_vec()
+                }
                 other => panic!("unknown message {other}"),
             }
         };
@@ -72,11 +76,11 @@ fn every_message_of_an_official_client_is_encoded_again_byte_for_byte() {
     for (name, bytes) in golden {
         let encoded = reencode!(name, &bytes[..],
             AckMessageRequest AckMessageResponse ChangeInvisibleDurationRequest ChangeInvisibleDurationResponse
-            EndTransactionRequest EndTransactionResponse ForwardMessageToDeadLetterQueueRequest
-            ForwardMessageToDeadLetterQueueResponse HeartbeatRequest HeartbeatResponse NotifyClientTerminationRequest
-            NotifyClientTerminationResponse QueryAssignmentRequest QueryAssignmentResponse QueryRouteRequest
+            EndTransactionRequest ForwardMessageToDeadLetterQueueRequest
+            HeartbeatRequest NotifyClientTerminationRequest
+            QueryAssignmentRequest QueryAssignmentResponse QueryRouteRequest
             QueryRouteResponse RecallMessageRequest RecallMessageResponse ReceiveMessageRequest ReceiveMessageResponse
-            SendMessageRequest SendMessageResponse Settings SyncLiteSubscriptionRequest SyncLiteSubscriptionResponse
+            SendMessageRequest SendMessageResponse Settings SyncLiteSubscriptionRequest
             TelemetryCommand);
         assert_eq!(encoded, bytes, "{name}");
     }

@@ -11,16 +11,11 @@ use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{Body, Lite, Request};
 
 use super::ack::group_and_topic;
-use crate::proto::{
-    LiteSubscriptionAction, OffsetType, Policy, SyncLiteSubscriptionRequest, SyncLiteSubscriptionResponse,
-};
+use crate::proto::{LiteSubscriptionAction, OffsetType, Policy, StatusResponse, SyncLiteSubscriptionRequest};
 use crate::{Code, Host, Method, Status, placement, validate};
 
 /// Handles SyncLiteSubscription.
-pub(crate) async fn sync(
-    host: &impl Host,
-    mut request: SyncLiteSubscriptionRequest,
-) -> Result<SyncLiteSubscriptionResponse, Status> {
+pub(crate) async fn sync(host: &impl Host, mut request: SyncLiteSubscriptionRequest) -> Result<StatusResponse, Status> {
     let (group, topic) = group_and_topic(request.group.as_ref(), request.topic.as_ref())?;
     let action = match LiteSubscriptionAction::try_from(request.action) {
         Ok(LiteSubscriptionAction::PartialAdd) => SubscriptionAction::Add,
@@ -46,7 +41,7 @@ pub(crate) async fn sync(
     let change =
         SubscriptionChange { lite_topics: request.lite_topic_set, start, ..change(host, action, group, topic) };
     submit(host, change).await?;
-    Ok(SyncLiteSubscriptionResponse { status: Some(Status::ok()) })
+    Ok(StatusResponse { status: Some(Status::ok()) })
 }
 
 /// Adds the client to a group without subscriptions. This makes an unused group a lite group, and fails for a group that

@@ -16,8 +16,8 @@ use super::receive::poll_time;
 use crate::proto::{
     AckMessageEntry, AckMessageRequest, AckMessageResponse, ChangeInvisibleDurationRequest,
     ChangeInvisibleDurationResponse, Content, Duration, Encoding, FilterExpression, FilterType,
-    ForwardMessageToDeadLetterQueueRequest, HeartbeatResponse, LiteSubscriptionAction, Message, MessageQueue,
-    NotifyClientTerminationRequest, ReceiveMessageRequest, ReceiveMessageResponse, Resource,
+    ForwardMessageToDeadLetterQueueRequest, LiteSubscriptionAction, Message, MessageQueue,
+    NotifyClientTerminationRequest, ReceiveMessageRequest, ReceiveMessageResponse, Resource, StatusResponse,
     SyncLiteSubscriptionRequest, SystemProperties,
 };
 use crate::testing::{TestHost, message};
@@ -69,7 +69,7 @@ fn receive_one(host: &TestHost, request: &ReceiveMessageRequest) -> SystemProper
 }
 
 pub(crate) fn code_of(host: &TestHost, method: Method, request: &impl prost::Message) -> Code {
-    host.unary::<HeartbeatResponse>(method, request).status.unwrap().code()
+    host.unary::<StatusResponse>(method, request).status.unwrap().code()
 }
 
 fn ack(host: &TestHost, handles: &[&str]) -> (Code, Vec<Code>) {

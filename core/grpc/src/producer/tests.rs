@@ -12,8 +12,8 @@ use skylark_core::wire::body::{QueueData, TopicRoute};
 use skylark_store::StoreRequest;
 
 use crate::proto::{
-    Duration, EndTransactionRequest, EndTransactionResponse, Message, MessageType, RecallMessageRequest,
-    RecallMessageResponse, Resource, SendResultEntry, SystemProperties, TransactionResolution,
+    Duration, EndTransactionRequest, Message, MessageType, RecallMessageRequest, RecallMessageResponse, Resource,
+    SendResultEntry, StatusResponse, SystemProperties, TransactionResolution,
 };
 use crate::testing::{START, TestHost, message};
 use crate::{Code, Host as _, Method};
@@ -53,7 +53,7 @@ fn end(host: &TestHost, sent: &SendResultEntry, resolution: TransactionResolutio
         resolution: resolution.into(),
         ..EndTransactionRequest::default()
     };
-    host.unary::<EndTransactionResponse>(Method::EndTransaction, &request).status.unwrap().code()
+    host.unary::<StatusResponse>(Method::EndTransaction, &request).status.unwrap().code()
 }
 
 #[test]

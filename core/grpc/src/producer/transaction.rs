@@ -6,7 +6,7 @@ use skylark_core::record::sys_flag;
 use skylark_core::wire::request::{ProducerRequest, Request};
 
 use super::durable;
-use crate::proto::{EndTransactionRequest, EndTransactionResponse, TransactionResolution, TransactionSource};
+use crate::proto::{EndTransactionRequest, StatusResponse, TransactionResolution, TransactionSource};
 use crate::{Code, Host, Method, Status, placement, validate};
 
 /// The location of a half message. The server keeps no table of ids, so an id stays valid across restarts and
@@ -40,7 +40,7 @@ impl fmt::Display for TransactionId<'_> {
 pub(crate) async fn end_transaction(
     host: &impl Host,
     request: EndTransactionRequest,
-) -> Result<EndTransactionResponse, Status> {
+) -> Result<StatusResponse, Status> {
     let topic = validate::topic(request.topic.as_ref())?;
     let id = TransactionId::parse(&request.transaction_id).ok_or_else(|| {
         let message = "invalid transaction id; use the id from the send result or from the transaction check";
@@ -65,5 +65,5 @@ pub(crate) async fn end_transaction(
         transaction: Some(&request.message_id),
     };
     durable(host.call(Request::Producer(end)).await)?;
-    Ok(EndTransactionResponse { status: Some(Status::ok()) })
+    Ok(StatusResponse { status: Some(Status::ok()) })
 }

@@ -329,32 +329,10 @@ pub struct SyncLiteSubscriptionRequest {
     pub offset_option: Option<OffsetOption>,
 }
 
+/// The response of the methods that return only a status. The status is field 1 of every response, so this message also
+/// decodes as the response of any other method.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct ForwardMessageToDeadLetterQueueResponse {
-    #[prost(message, optional, tag = "1")]
-    pub status: Option<Status>,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct HeartbeatResponse {
-    #[prost(message, optional, tag = "1")]
-    pub status: Option<Status>,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct EndTransactionResponse {
-    #[prost(message, optional, tag = "1")]
-    pub status: Option<Status>,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct NotifyClientTerminationResponse {
-    #[prost(message, optional, tag = "1")]
-    pub status: Option<Status>,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct SyncLiteSubscriptionResponse {
+pub struct StatusResponse {
     #[prost(message, optional, tag = "1")]
     pub status: Option<Status>,
 }
