@@ -27,6 +27,7 @@ pub mod catalog;
 pub mod config;
 pub mod ids;
 pub mod machine;
+mod named_enum;
 pub mod ordered;
 pub mod output;
 pub mod planted;

@@ -44,15 +44,15 @@ pub struct Setting<C: 'static> {
 /// "help";`.
 ///
 /// `kind` is `live` (can change at runtime), `fixed` (cannot) or `secret` (fixed and never displayed). The parser
-/// receives the value's text. The optional formatter receives the whole configuration.
+/// receives the value's text. The optional formatter receives the field's value.
 #[macro_export]
 macro_rules! settings {
     (@live) => { true };
     (@$other:ident) => { false };
     (@@secret) => { true };
     (@@$other:ident) => { false };
-    (@show $config:ident $value:expr) => { $value.to_string() };
-    (@show $config:ident $value:expr, $show:ident) => { $show($config) };
+    (@show $value:expr) => { $value.to_string() };
+    (@show $value:expr, $show:ident) => { $show(Clone::clone(&$value)) };
     ($(#[$doc:meta])* $name:ident: $config:ty;
      $($(#[$when:meta])? $key:literal $flag:literal $live:ident $($field:ident).+ = $read:ident($($arg:expr),*) $(as $show:ident)?, $help:literal;)*) => {
         $(#[$doc])*
@@ -62,7 +62,7 @@ macro_rules! settings {
             live: $crate::settings!(@$live),
             secret: $crate::settings!(@@$live),
             help: $help,
-            get: |config| $crate::settings!(@show config config.$($field).+ $(, $show)?),
+            get: |config| $crate::settings!(@show config.$($field).+ $(, $show)?),
             set: |config, text| $read(text $(, $arg)*).map(|value| config.$($field).+ = value),
         }),*];
     };

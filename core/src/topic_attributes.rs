@@ -50,45 +50,23 @@ const ATTRIBUTES: [(&str, Values); 9] = [
     (KEYS_MOVING, Values::KeyQueues),
 ];
 
-/// The kind of messages that a topic is for: its attribute `message.type`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TopicType {
-    /// Messages of none of the other types.
-    Normal,
-    /// Messages with a message group.
-    Fifo,
-    /// Messages with a delivery time.
-    Delay,
-    /// Transactional messages.
-    Transaction,
-    /// Messages that name a lite topic.
-    Lite,
-    /// Messages with a priority.
-    Priority,
-    /// Messages of several types.
-    Mixed,
-}
-
-impl TopicType {
-    const ALL: [Self; 7] =
-        [Self::Normal, Self::Fifo, Self::Delay, Self::Transaction, Self::Lite, Self::Priority, Self::Mixed];
-
-    /// Returns the type that a value of `message.type` names, or `None` for `UNSPECIFIED` and unknown values.
-    pub fn parse(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.name() == name)
-    }
-
-    /// Returns the value of `message.type` for this type.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Normal => "NORMAL",
-            Self::Fifo => "FIFO",
-            Self::Delay => "DELAY",
-            Self::Transaction => "TRANSACTION",
-            Self::Lite => "LITE",
-            Self::Priority => "PRIORITY",
-            Self::Mixed => "MIXED",
-        }
+crate::named_enum! {
+    /// The kind of messages that a topic is for: its attribute `message.type`.
+    pub enum TopicType {
+        /// Messages of none of the other types.
+        Normal = "NORMAL",
+        /// Messages with a message group.
+        Fifo = "FIFO",
+        /// Messages with a delivery time.
+        Delay = "DELAY",
+        /// Transactional messages.
+        Transaction = "TRANSACTION",
+        /// Messages that name a lite topic.
+        Lite = "LITE",
+        /// Messages with a priority.
+        Priority = "PRIORITY",
+        /// Messages of several types.
+        Mixed = "MIXED",
     }
 }
 

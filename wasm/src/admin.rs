@@ -3,7 +3,7 @@
 use skylark_client_core::{AdminRequest, AdminResponse, GroupMembers, MessageQueue};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::{BrokerData, ClusterInfo, TopicRoute};
-use skylark_core::wire::types::TopicConfig;
+use skylark_core::wire::types::{TopicConfig, plain_config};
 use wasm_bindgen::prelude::*;
 
 use crate::field_writer::FieldWriter;
@@ -84,16 +84,8 @@ pub(crate) fn request(request: &JsAdminRequest) -> AdminRequest {
         },
         "recall" => AdminRequest::Recall { topic: topic(), broker: broker(), handle: request.key() },
         _ => {
-            let config = TopicConfig {
-                name: topic(),
-                read_queues: request.read_queues(),
-                write_queues: request.write_queues(),
-                perm: request.perm(),
-                sys_flag: 0,
-                order: false,
-                filter_type: "SINGLE_TAG".into(),
-                attributes: Vec::new(),
-            };
+            let config = plain_config(&topic(), request.read_queues(), request.perm());
+            let config = TopicConfig { write_queues: request.write_queues(), ..config };
             AdminRequest::CreateTopic { config, broker: request.broker() }
         }
     }

@@ -24,6 +24,7 @@ use web_sys::{MessageChannel, MessagePort};
 use crate::convert::{error_message, from_js};
 use crate::driver::{self, Driver, Host, ServerDriver};
 use crate::events::{Listener, NodeEvent, emit};
+use crate::single_node::refuse;
 use crate::store::backend::{self, Backend};
 use crate::store::open::{self, OpenedStore, SEGMENT, StoreOptions};
 use crate::store::storage::Location;
@@ -156,7 +157,7 @@ impl ClusterNode {
     pub fn accept(&mut self, address: &str, port: MessagePort, from: Option<String>) {
         self.last_client_port = self.last_client_port.wrapping_add(1);
         let peer = SocketAddr::new(from.and_then(|host| host.parse().ok()).unwrap_or(CLIENT_IP), self.last_client_port);
-        let Ok(local) = address.parse() else { return refuse(&port) };
+        let Ok(local) = address.parse() else { return refuse(&port, "connection refused") };
         let addrs = ConnAddrs { peer, local };
         match &self.server {
             Server::NameServer(namesrv) => namesrv.accept(port, addrs, Session::new),
@@ -215,12 +216,6 @@ impl Server {
         }
         tables
     }
-}
-
-fn refuse(port: &MessagePort) {
-    // Posting to a closed port does not throw.
-    let _ = port.post_message(&"connection refused".into());
-    port.close();
 }
 
 /// Callbacks into the web app, which routes connections and receives events.

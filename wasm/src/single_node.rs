@@ -363,7 +363,7 @@ fn segment_size(config: &BrokerConfig, platform: Option<&Platform>) -> u64 {
 }
 
 /// Closes a port that was not accepted.
-fn refuse(port: &MessagePort, reason: &str) {
+pub(crate) fn refuse(port: &MessagePort, reason: &str) {
     // Posting to a closed port does not throw.
     let _ = port.post_message(&reason.into());
     port.close();

@@ -92,7 +92,7 @@ fn not_compared(cluster: &str, comparison: &Comparison, object: ObjectKind) -> O
     let failures = || comparison.unknown.iter().filter(|(kind, _)| *kind == object).map(|(_, failure)| failure);
     let error = &failures().next()?.error;
     let servers: Vec<_> = failures().map(|failure| failure.server.clone()).collect();
-    let message = format!("the {}s of {} are unknown, and may differ: {error}", object.noun(), abbreviate(&servers));
+    let message = format!("the {}s of {} are unknown, and may differ: {error}", object.name(), abbreviate(&servers));
     let remedy = match error {
         Refused(Code::NO_PERMISSION, _) => {
             "run the command as a user with the Get permission on the cluster on every server"

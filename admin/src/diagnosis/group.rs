@@ -18,49 +18,27 @@ const KEEPING_UP_MS: u64 = 10_000;
 const HOT_QUEUE_PERCENT: u64 = 80;
 const MAX_ERRORS: usize = 3;
 
-/// The main fact about a group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
-    Failing,
-    Blocked,
-    Disabled,
-    Bridge,
-    NoConsumers,
-    HotQueue,
-    Stalled,
-    CatchingUp,
-    IdleConsumers,
-    Slow,
-    /// The group lags, and the brokers have no history that explains it.
-    Behind,
-    /// No fault was found, but a broker or a value is missing.
-    Unknown,
-    Unused,
-    Retrying,
-    KeepingUp,
-    None,
-}
-
-impl Cause {
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Failing => "failing",
-            Self::Blocked => "blocked",
-            Self::Disabled => "disabled",
-            Self::Bridge => "bridge",
-            Self::NoConsumers => "noConsumers",
-            Self::HotQueue => "hotQueue",
-            Self::Stalled => "stalled",
-            Self::CatchingUp => "catchingUp",
-            Self::IdleConsumers => "idleConsumers",
-            Self::Slow => "slow",
-            Self::Behind => "behind",
-            Self::Unknown => "unknown",
-            Self::Unused => "unused",
-            Self::Retrying => "retrying",
-            Self::KeepingUp => "keepingUp",
-            Self::None => "none",
-        }
+skylark_core::named_enum! {
+    /// The main fact about a group.
+    pub enum Cause {
+        Failing = "failing",
+        Blocked = "blocked",
+        Disabled = "disabled",
+        Bridge = "bridge",
+        NoConsumers = "noConsumers",
+        HotQueue = "hotQueue",
+        Stalled = "stalled",
+        CatchingUp = "catchingUp",
+        IdleConsumers = "idleConsumers",
+        Slow = "slow",
+        /// The group lags, and the brokers have no history that explains it.
+        Behind = "behind",
+        /// No fault was found, but a broker or a value is missing.
+        Unknown = "unknown",
+        Unused = "unused",
+        Retrying = "retrying",
+        KeepingUp = "keepingUp",
+        None = "none",
     }
 }
 

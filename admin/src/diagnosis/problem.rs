@@ -2,25 +2,15 @@
 
 use serde_json::{Map, Value};
 
-/// The state of a cluster, from best to worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Health {
-    Healthy,
-    /// No fault was found, but some servers could not be checked.
-    Unknown,
-    Degraded,
-    /// No NameServer responds, or a cluster has no broker that accepts messages.
-    Unavailable,
-}
-
-impl Health {
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Healthy => "healthy",
-            Self::Unknown => "unknown",
-            Self::Degraded => "degraded",
-            Self::Unavailable => "unavailable",
-        }
+skylark_core::named_enum! {
+    /// The state of a cluster, from best to worst.
+    pub enum Health {
+        Healthy = "healthy",
+        /// No fault was found, but some servers could not be checked.
+        Unknown = "unknown",
+        Degraded = "degraded",
+        /// No NameServer responds, or a cluster has no broker that accepts messages.
+        Unavailable = "unavailable",
     }
 }
 

@@ -18,8 +18,9 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::id::offset_id;
 use skylark_core::wire::names::{RESEND_LOG, TOOLS_GROUP, retried_topic};
 use skylark_core::wire::request::{QueueRef, Request, SendMessage};
+use skylark_core::wire::types::plain_config;
 
-use super::topic::new_topic;
+use super::topic::READ_WRITE;
 use super::{Broker, Cluster, DLQ_PREFIX, Result, join_all, parse_records};
 use crate::CommandError;
 
@@ -263,7 +264,7 @@ impl Cluster {
 
     pub(super) async fn create_resend_log(&self, broker: &Broker) -> Result<()> {
         if self.topic_config(broker, RESEND_LOG).await?.is_none() {
-            self.change(broker, &Request::UpdateTopic { config: new_topic(RESEND_LOG, 1) }).await?;
+            self.change(broker, &Request::UpdateTopic { config: plain_config(RESEND_LOG, 1, READ_WRITE) }).await?;
         }
         Ok(())
     }

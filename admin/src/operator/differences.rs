@@ -36,11 +36,12 @@ pub struct Comparison {
     pub paused_topics: OrdSet<String>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ObjectKind {
-    User,
-    Topic,
-    Group,
+skylark_core::named_enum! {
+    pub enum ObjectKind {
+        User = "user",
+        Topic = "topic",
+        Group = "group",
+    }
 }
 
 /// A property of a user, topic or group on which servers disagree.
@@ -55,16 +56,6 @@ pub struct Difference {
     pub is_fault: bool,
 }
 
-impl ObjectKind {
-    pub fn noun(self) -> &'static str {
-        match self {
-            Self::User => "user",
-            Self::Topic => "topic",
-            Self::Group => "group",
-        }
-    }
-}
-
 impl Difference {
     /// Returns the servers that lack the user, if that is the difference.
     pub fn missing_on(&self) -> Option<&[String]> {
@@ -74,13 +65,13 @@ impl Difference {
     pub fn to_json(&self) -> Value {
         let Self { kind, name, property, values, .. } = self;
         let values: Value = values.iter().map(|(value, servers)| (value.clone(), servers.clone())).collect();
-        serde_json::json!({ "kind": kind.noun(), "name": name, "property": property, "values": values })
+        serde_json::json!({ "kind": kind.name(), "name": name, "property": property, "values": values })
     }
 }
 
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (noun, name) = (self.kind.noun(), &self.name);
+        let (noun, name) = (self.kind.name(), &self.name);
         if let Some(servers) = self.missing_on() {
             return write!(f, "{noun} {name} is missing on {}", servers.join(", "));
         }

@@ -8,7 +8,7 @@ use skylark_core::wire::body::{BrokerData, QueueStats, TopicRoute, TopicStats, t
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::BROKER_ONLY;
 use skylark_core::wire::request::{Admin, Request};
-use skylark_core::wire::types::TopicConfig;
+use skylark_core::wire::types::{TopicConfig, plain_config};
 
 use super::catalog::CATALOG;
 use super::{
@@ -17,7 +17,7 @@ use super::{
 use crate::CommandError;
 
 /// The read and write bits of a topic's permission.
-const READ_WRITE: i32 = 6;
+pub(super) const READ_WRITE: i32 = 6;
 const DEFAULT_QUEUES: i32 = 8;
 
 /// A topic on one broker.
@@ -74,19 +74,6 @@ pub(super) fn is_lite(config: &TopicConfig) -> bool {
 pub(super) fn settings_of(mut config: TopicConfig) -> TopicConfig {
     config.attributes.retain(|(name, value)| !is_state_attribute(name, value));
     config
-}
-
-pub(super) fn new_topic(name: &str, queues: i32) -> TopicConfig {
-    TopicConfig {
-        name: name.into(),
-        read_queues: queues,
-        write_queues: queues,
-        perm: READ_WRITE,
-        sys_flag: 0,
-        order: false,
-        filter_type: "SINGLE_TAG".into(),
-        attributes: Vec::new(),
-    }
 }
 
 /// Returns whether brokers or tools, and not applications, own the topic. `brokers` are the registered brokers.
@@ -147,7 +134,8 @@ impl Cluster {
             if before.is_none() && !create {
                 return Ok(None);
             }
-            let after = change.apply(&before.clone().unwrap_or_else(|| new_topic(topic, DEFAULT_QUEUES)));
+            let after =
+                change.apply(&before.clone().unwrap_or_else(|| plain_config(topic, DEFAULT_QUEUES, READ_WRITE)));
             let removed = after.read_queues..before.as_ref().map_or(0, |before| before.read_queues);
             let mut removed_queues = Vec::new();
             if !removed.is_empty() {
@@ -311,7 +299,7 @@ impl Cluster {
         let route = TopicRoute::decode(&response.ok()?.body).ok()?;
         let queues = route.queues.into_iter().find(|queues| queues.broker == broker.name)?;
         let (write_queues, perm, sys_flag) = (queues.write_queues, queues.perm, queues.sys_flag);
-        Some(TopicConfig { write_queues, perm, sys_flag, ..new_topic(topic, queues.read_queues) })
+        Some(TopicConfig { write_queues, perm, sys_flag, ..plain_config(topic, queues.read_queues, READ_WRITE) })
     }
 
     /// Returns a topic's queues by ID, or none if the broker does not have the topic.

@@ -88,11 +88,12 @@ pub struct TopicName {
     pub lite: Option<String>,
 }
 
-/// One of the two clusters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Side {
-    Local,
-    Remote,
+skylark_core::named_enum! {
+    /// One of the two clusters.
+    pub enum Side {
+        Local = "local",
+        Remote = "remote",
+    }
 }
 
 /// The reason why a configuration is invalid, and the remedy.
@@ -287,15 +288,7 @@ impl Side {
     /// Splits the address of an [`Output::Dial`](skylark_core::output::Output::Dial) into its side and `host:port`.
     pub fn split(address: &str) -> Option<(Self, &str)> {
         let (side, address) = address.split_once('/')?;
-        [Self::Local, Self::Remote].into_iter().find(|known| known.name() == side).map(|side| (side, address))
-    }
-
-    /// Returns `local` or `remote`.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Local => "local",
-            Self::Remote => "remote",
-        }
+        Some((Self::parse(side)?, address))
     }
 
     #[must_use]

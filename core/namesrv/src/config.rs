@@ -105,24 +105,8 @@ skylark_core::settings_with_tls! {
     "scanNotActiveBrokerInterval" "" live scan_interval = number(1000..=60_000), "Interval between scans for inactive brokers, in ms.";
     "authenticationEnabled" "" fixed auth.authentication = boolean(), "Require every request to be signed by a known user.";
     "authorizationEnabled" "" fixed auth.authorization = boolean(), "Allow users only the actions that their ACL policies grant.";
-    "initAuthenticationUser" "-" secret auth.initial_user = credentials() as format_initial_user, "Super user to create if it does not exist, as JSON with username and password.";
-    "innerClientAuthenticationCredentials" "-" secret auth.inner = credentials() as format_inner_credentials, "Credentials that this server uses with other servers in the cluster, as JSON with accessKey and secretKey.";
-    "authenticationWhitelist" "" fixed auth.authn_exempt = codes() as format_authn_exempt, "Comma-separated request codes that are exempt from authentication.";
-    "authorizationWhitelist" "" fixed auth.authz_exempt = codes() as format_authz_exempt, "Comma-separated request codes that are exempt from authorization.";
-}
-
-fn format_initial_user(config: &NamesrvConfig) -> String {
-    format_credentials(config.auth.initial_user.as_ref())
-}
-
-fn format_inner_credentials(config: &NamesrvConfig) -> String {
-    format_credentials(config.auth.inner.as_ref())
-}
-
-fn format_authn_exempt(config: &NamesrvConfig) -> String {
-    format_codes(&config.auth.authn_exempt)
-}
-
-fn format_authz_exempt(config: &NamesrvConfig) -> String {
-    format_codes(&config.auth.authz_exempt)
+    "initAuthenticationUser" "-" secret auth.initial_user = credentials() as format_credentials, "Super user to create if it does not exist, as JSON with username and password.";
+    "innerClientAuthenticationCredentials" "-" secret auth.inner = credentials() as format_credentials, "Credentials that this server uses with other servers in the cluster, as JSON with accessKey and secretKey.";
+    "authenticationWhitelist" "" fixed auth.authn_exempt = codes() as format_codes, "Comma-separated request codes that are exempt from authentication.";
+    "authorizationWhitelist" "" fixed auth.authz_exempt = codes() as format_codes, "Comma-separated request codes that are exempt from authorization.";
 }

@@ -545,16 +545,7 @@ mod tests {
     use skylark_core::wire::types::TopicConfig;
 
     fn topic(name: &str) -> TopicConfig {
-        TopicConfig {
-            name: name.into(),
-            read_queues: 4,
-            write_queues: 4,
-            perm: 6,
-            sys_flag: 0,
-            order: false,
-            filter_type: "SINGLE_TAG".into(),
-            attributes: vec![],
-        }
+        skylark_core::wire::types::plain_config(name, 4, 6)
     }
 
     fn broker(id: i64, counter: i64, topics: &[&str]) -> RegisterBroker {

@@ -201,8 +201,8 @@ pub fn credentials(text: &str) -> Result<Option<Credentials>, String> {
 }
 
 /// Formats credentials as the access key only, because secrets are never displayed (SEC-13).
-pub fn format_credentials(credentials: Option<&Credentials>) -> String {
-    credentials.map_or_else(String::new, |credentials| credentials.access_key.clone())
+pub fn format_credentials(credentials: Option<Credentials>) -> String {
+    credentials.map_or_else(String::new, |credentials| credentials.access_key)
 }
 
 /// Parses a comma-separated list of request codes.
@@ -212,6 +212,6 @@ pub fn codes(text: &str) -> Result<Vec<i32>, String> {
 }
 
 /// Formats request codes as a comma-separated list.
-pub fn format_codes(codes: &[i32]) -> String {
+pub fn format_codes(codes: Vec<i32>) -> String {
     codes.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }

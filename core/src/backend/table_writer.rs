@@ -63,7 +63,7 @@ impl TableVersions {
 #[derive(Debug, Default)]
 pub struct TableWriter {
     /// Indexed by `Table as usize`.
-    slots: [Slot; Table::VARIANTS.len()],
+    slots: [Slot; Table::ALL.len()],
     /// Whether any table has unsaved changes. This flag avoids checking every table on each poll, which happens several
     /// times per message.
     dirty: bool,
@@ -134,7 +134,7 @@ impl TableWriter {
             return None;
         }
         let is_due = |(_, slot): &(Table, &Slot)| slot.is_due() && (force || slot.due_at <= now);
-        Table::VARIANTS.into_iter().zip(&self.slots).find(is_due).map(|(table, _)| table)
+        Table::ALL.into_iter().zip(&self.slots).find(is_due).map(|(table, _)| table)
     }
 
     /// Queues `snapshot`, the encoded content of `table`. It is written once the commit log is flushed up to position
@@ -151,7 +151,7 @@ impl TableWriter {
         if !self.dirty {
             return None;
         }
-        Table::VARIANTS.into_iter().zip(&mut self.slots).find_map(|(table, slot)| {
+        Table::ALL.into_iter().zip(&mut self.slots).find_map(|(table, slot)| {
             let (_, bytes) = slot.snapshot.take_if(|(after, _)| *after <= flushed)?;
             slot.saving = true;
             Some(StoreRequest::WriteTable { table, bytes })
@@ -210,11 +210,6 @@ mod tests {
     use crate::ids::ConnId;
 
     const T: Table = Table::Topics;
-
-    #[test]
-    fn variants_are_in_declaration_order() {
-        assert!(Table::VARIANTS.into_iter().enumerate().all(|(number, table)| table as usize == number));
-    }
 
     #[test]
     fn save_now_overrides_the_interval() {

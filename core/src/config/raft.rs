@@ -5,7 +5,6 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::config::BrokerConfig;
 use crate::settings::{is_address, name};
 
 /// Parses a Raft group name, which may be empty.
@@ -26,11 +25,6 @@ pub fn member_name(id: u64) -> String {
     if id == 0 { String::new() } else { format!("n{}", id - 1) }
 }
 
-/// Formats the value of `dLegerSelfId`.
-pub fn format_member(config: &BrokerConfig) -> String {
-    member_name(config.raft.id)
-}
-
 /// Parses a semicolon-separated list of `ID-HOST:PORT` members.
 pub fn parse_members(text: &str) -> Result<Vec<(u64, String)>, String> {
     let members = text.split(';').map(str::trim).filter(|item| !item.is_empty());
@@ -45,7 +39,7 @@ pub fn parse_members(text: &str) -> Result<Vec<(u64, String)>, String> {
 }
 
 /// Formats the value of `dLegerPeers`.
-pub fn format_members(config: &BrokerConfig) -> String {
-    let members = config.raft.members.iter().map(|(id, address)| format!("{}-{address}", member_name(*id)));
+pub fn format_members(members: Vec<(u64, String)>) -> String {
+    let members = members.iter().map(|(id, address)| format!("{}-{address}", member_name(*id)));
     members.collect::<Vec<_>>().join(";")
 }

@@ -14,7 +14,7 @@ use crate::auth::{
     codes, credentials, format_codes, format_credentials, networks, required_claims, subject_claims, token_secret,
     token_text,
 };
-use crate::config::raft::{format_member, format_members, parse_group_name, parse_member, parse_members};
+use crate::config::raft::{format_members, member_name, parse_group_name, parse_member, parse_members};
 use crate::config::{BrokerConfig, FlushMode, HostPattern, MAX_IN_FLIGHT_PER_QUEUE, Role, WhenLogFull};
 use crate::record::{DelayLevels, MAX_BODY};
 use crate::retention::{self, LIMITS};
@@ -41,7 +41,7 @@ crate::settings_with_tls! {
     "enableDLegerCommitLog" "" fixed raft.enabled = boolean(), "Enable Raft replication with automatic master election.";
     "dLegerGroup" "" fixed raft.group = parse_group_name(), "Name of the Raft group.";
     "dLegerPeers" "" fixed raft.members = parse_members() as format_members, "All members of the Raft group as ID-HOST:PORT, separated by `;`.";
-    "dLegerSelfId" "" fixed raft.id = parse_member() as format_member, "This broker's ID in dLegerPeers, such as n0.";
+    "dLegerSelfId" "" fixed raft.id = parse_member() as member_name, "This broker's ID in dLegerPeers, such as n0.";
     "raftElectionTimeoutMs" "" fixed raft.election_timeout_ms = number(500..=60 * SECONDS), "Time without contact with the Raft leader after which a follower may start an election, in ms. Each node waits a random time between this value and twice this value.";
     "peers" "peers" fixed peers = peer_list(), "All hosts of a cluster of `skylark up` processes, separated by `,`.";
     "namesrvAddr" "namesrv" fixed namesrvs = addresses() as format_addresses, "NameServer addresses to register with, separated by `;`. The NAMESRV_ADDR environment variable changes the default.";
@@ -49,13 +49,13 @@ crate::settings_with_tls! {
     "listenPort" "-" fixed listen_port = number(0..=65_535), "Port to listen on; 0 picks a free port.";
     "maxConnections" "" fixed max_connections = number(64..=1_000_000), "Maximum number of connections to this server. Each also needs a file descriptor.";
     "enableVipPort" "" fixed vip_port = boolean(), "Also listen on listenPort - 2, for clients that use the VIP channel, and fail to start if that port is in use. Otherwise, the broker tries that port only if listenPort is 10911 or haSlaves is set.";
-    "brokerIP1" "advertise" fixed advertise = advertised() as format_advertised, "Address advertised to clients, as HOST or HOST:PORT, if it differs from the listen address.";
-    "frontDoor" "front-door" live front_door = front_door() as format_front_door, "HOST:PORT through which outside clients use the whole cluster.";
-    "frontDoorListen" "" fixed front_door_listen = listen_address() as format_front_door_listen, "IP:PORT at which this broker accepts the front door's clients. If unset, the broker's IP address with the port of frontDoor.";
+    "brokerIP1" "advertise" fixed advertise = advertised() as format_optional, "Address advertised to clients, as HOST or HOST:PORT, if it differs from the listen address.";
+    "frontDoor" "front-door" live front_door = front_door() as format_optional, "HOST:PORT through which outside clients use the whole cluster.";
+    "frontDoorListen" "" fixed front_door_listen = listen_address() as format_optional, "IP:PORT at which this broker accepts the front door's clients. If unset, the broker's IP address with the port of frontDoor.";
     "brokerPermission" "" live permission = number(0..=6), "Broker permission bits: 4 is read-only, 2 is write-only, and 6 is read-write. Without write permission, producers stop routing messages to this broker, but the broker still accepts direct sends, except to ordered topics.";
 
     "storePathRootDir" "dir" fixed store_dir = path(), "Store directory; created if it does not exist.";
-    "mappedFileSizeCommitLog" "segment-size" fixed segment_size = segment() as format_segment, "Log segment size, fixed when the store is created: a multiple of 64K up to 2G. A new store uses 1G by default, or about an eighth of maxLogBytes if that is less.";
+    "mappedFileSizeCommitLog" "segment-size" fixed segment_size = segment() as format_optional, "Log segment size, fixed when the store is created: a multiple of 64K up to 2G. A new store uses 1G by default, or about an eighth of maxLogBytes if that is less.";
     "flushDiskType" "flush" fixed flush = flush() as format_flush, "Flush mode: ASYNC_FLUSH acknowledges a send after the write; SYNC_FLUSH acknowledges it after the flush, so that it survives a power failure.";
     "flushIntervalCommitLog" "" live flush_interval = number(10..=60 * SECONDS), "Interval between flushes with ASYNC_FLUSH, in ms.";
     "syncFlushTimeout" "" live sync_flush_timeout = number(100..=HOURS), "Time that a send waits for its flush before it returns FLUSH_DISK_TIMEOUT, in ms.";
@@ -114,7 +114,7 @@ crate::settings_with_tls! {
     "subjectLiteTopicPercent" "" live subject_lite_percent = number(0..=100), "Percentage of the limits on lite topics, topics and groups that one token subject may create in a day; 0 means unlimited.";
     "subjectMaxMessageSize" "" live subject_max_size = bytes(0..=1 << 30), "Maximum body size of a token holder's send, after decompression; 0 means `maxMessageSize`.";
     "maxMessageSize" "" live max_message_size = bytes(1..=MAX_BODY as i64), "Maximum message body size in bytes.";
-    "messageDelayLevel" "" fixed delay_levels = levels() as format_levels, "Delay for each message delay level, starting at level 1, as a space-separated list such as `1s 5m 2h 1d`.";
+    "messageDelayLevel" "" fixed delay_levels = levels(), "Delay for each message delay level, starting at level 1, as a space-separated list such as `1s 5m 2h 1d`.";
     "timerMaxDelaySec" "" live timer_max_delay = number(1..=366 * 86_400), "Maximum delay of a timer message, in seconds.";
     "transactionTimeOut" "" live transaction_timeout = number(0..=24 * HOURS), "Time that the broker waits before it first asks the producer about an uncommitted transactional message, in ms.";
     "transactionCheckMax" "" live transaction_check_max = number(0..=1000), "Maximum number of transaction checks before a half message is moved to TRANS_CHECK_MAX_TIME_TOPIC.";
@@ -135,26 +135,14 @@ crate::settings_with_tls! {
 
     "authenticationEnabled" "" fixed auth.authentication = boolean(), "Require requests to be signed by a known user.";
     "authorizationEnabled" "" fixed auth.authorization = boolean(), "Allow users to do only what their ACL policies permit.";
-    "initAuthenticationUser" "-" secret auth.initial_user = credentials() as format_initial_user, "Super user to create if it does not exist, as JSON with username and password.";
-    "innerClientAuthenticationCredentials" "-" secret auth.inner = credentials() as format_inner_credentials, "Credentials that this broker uses with other servers in the cluster, as JSON with accessKey and secretKey.";
-    "authenticationWhitelist" "" fixed auth.authn_exempt = codes() as format_authn_whitelist, "Comma-separated request codes that are exempt from authentication.";
-    "authorizationWhitelist" "" fixed auth.authz_exempt = codes() as format_authz_whitelist, "Comma-separated request codes that are exempt from authorization.";
+    "initAuthenticationUser" "-" secret auth.initial_user = credentials() as format_credentials, "Super user to create if it does not exist, as JSON with username and password.";
+    "innerClientAuthenticationCredentials" "-" secret auth.inner = credentials() as format_credentials, "Credentials that this broker uses with other servers in the cluster, as JSON with accessKey and secretKey.";
+    "authenticationWhitelist" "" fixed auth.authn_exempt = codes() as format_codes, "Comma-separated request codes that are exempt from authentication.";
+    "authorizationWhitelist" "" fixed auth.authz_exempt = codes() as format_codes, "Comma-separated request codes that are exempt from authorization.";
 }
 
-fn format_initial_user(config: &BrokerConfig) -> String {
-    format_credentials(config.auth.initial_user.as_ref())
-}
-
-fn format_inner_credentials(config: &BrokerConfig) -> String {
-    format_credentials(config.auth.inner.as_ref())
-}
-
-fn format_authn_whitelist(config: &BrokerConfig) -> String {
-    format_codes(&config.auth.authn_exempt)
-}
-
-fn format_authz_whitelist(config: &BrokerConfig) -> String {
-    format_codes(&config.auth.authz_exempt)
+fn format_optional(value: Option<impl ToString>) -> String {
+    value.map_or_else(String::new, |value| value.to_string())
 }
 
 fn percent_range(index: usize) -> core::ops::RangeInclusive<i64> {
@@ -170,8 +158,8 @@ fn role(text: &str) -> Result<Role, String> {
     found.map(|(_, role)| *role).ok_or_else(|| "ASYNC_MASTER, SYNC_MASTER or SLAVE".into())
 }
 
-fn format_role(config: &BrokerConfig) -> String {
-    ROLES.iter().find(|(_, role)| *role == config.role).map_or("", |(name, _)| name).into()
+fn format_role(value: Role) -> String {
+    ROLES.iter().find(|(_, role)| *role == value).map_or("", |(name, _)| name).into()
 }
 
 fn hosts(text: &str) -> Result<Vec<HostPattern>, String> {
@@ -180,8 +168,8 @@ fn hosts(text: &str) -> Result<Vec<HostPattern>, String> {
     hosts.ok_or_else(|| "IP addresses, networks or host names, such as 10.0.0.4;10.0.1.0/24;slave.example".into())
 }
 
-fn format_hosts(config: &BrokerConfig) -> String {
-    config.slaves.iter().map(ToString::to_string).collect::<Vec<_>>().join(";")
+fn format_hosts(hosts: Vec<HostPattern>) -> String {
+    hosts.iter().map(ToString::to_string).collect::<Vec<_>>().join(";")
 }
 
 /// Keeps the list as written. The native host parses its entries, because only that host knows the default ports.
@@ -200,8 +188,8 @@ fn addresses(text: &str) -> Result<Vec<String>, String> {
         .ok_or_else(|| "a list of HOST:PORT, such as 10.0.0.1:9876;10.0.0.2:9876".into())
 }
 
-fn format_addresses(config: &BrokerConfig) -> String {
-    config.namesrvs.join(";")
+fn format_addresses(addresses: Vec<String>) -> String {
+    addresses.join(";")
 }
 
 fn advertised(text: &str) -> Result<Option<String>, String> {
@@ -209,10 +197,6 @@ fn advertised(text: &str) -> Result<Option<String>, String> {
     is_valid
         .then(|| Some(text.to_owned()).filter(|text| !text.is_empty()))
         .ok_or_else(|| "HOST or HOST:PORT, such as 10.0.0.3:10911".into())
-}
-
-fn format_advertised(config: &BrokerConfig) -> String {
-    config.advertise.clone().unwrap_or_default()
 }
 
 fn front_door(text: &str) -> Result<Option<String>, String> {
@@ -223,16 +207,8 @@ fn front_door(text: &str) -> Result<Option<String>, String> {
     if text.is_empty() || is_address(text) && !is_wildcard { Ok(address) } else { Err(expected.into()) }
 }
 
-fn format_front_door(config: &BrokerConfig) -> String {
-    config.front_door.clone().unwrap_or_default()
-}
-
 fn listen_address(text: &str) -> Result<Option<core::net::SocketAddr>, String> {
     (!text.is_empty()).then(|| text.parse()).transpose().map_err(|_| "IP:PORT, such as 0.0.0.0:8443".into())
-}
-
-fn format_front_door_listen(config: &BrokerConfig) -> String {
-    config.front_door_listen.map(|address| address.to_string()).unwrap_or_default()
 }
 
 fn path(text: &str) -> Result<String, String> {
@@ -247,10 +223,6 @@ fn segment(text: &str) -> Result<Option<u64>, String> {
     size.map(Some).ok_or_else(|| "a multiple of 64K up to 2G".into())
 }
 
-fn format_segment(config: &BrokerConfig) -> String {
-    config.segment_size.map_or_else(String::new, |size| size.to_string())
-}
-
 fn flush(text: &str) -> Result<FlushMode, String> {
     match text.to_ascii_lowercase().trim_end_matches("_flush") {
         "async" => Ok(FlushMode::Async),
@@ -259,34 +231,30 @@ fn flush(text: &str) -> Result<FlushMode, String> {
     }
 }
 
-fn format_flush(config: &BrokerConfig) -> String {
-    if config.flush == FlushMode::Sync { "SYNC_FLUSH".into() } else { "ASYNC_FLUSH".into() }
+fn format_flush(mode: FlushMode) -> String {
+    if mode == FlushMode::Sync { "SYNC_FLUSH".into() } else { "ASYNC_FLUSH".into() }
 }
 
 fn when_log_full(text: &str) -> Result<WhenLogFull, String> {
     WhenLogFull::parse(text)
 }
 
-fn format_when_log_full(config: &BrokerConfig) -> String {
-    config.when_log_full.name().into()
+fn format_when_log_full(value: WhenLogFull) -> String {
+    value.name().into()
 }
 
 fn hours(text: &str) -> Result<u32, String> {
     retention::parse_hours(text).map_err(|_| "one or more hours from 00 to 23, such as 04 or 04;16".into())
 }
 
-fn format_hours(config: &BrokerConfig) -> String {
-    let hours = (0..24).filter(|hour| config.retention.delete_when >> hour & 1 == 1).map(|hour| format!("{hour:02}"));
+fn format_hours(bits: u32) -> String {
+    let hours = (0..24).filter(|hour| bits >> hour & 1 == 1).map(|hour| format!("{hour:02}"));
     hours.collect::<Vec<_>>().join(";")
 }
 
 fn levels(text: &str) -> Result<DelayLevels, String> {
     DelayLevels::parse(text)
         .map_err(|_| "1 to 64 delays, each a number with the unit s, m, h or d, such as 1s 5s 1m 2h".into())
-}
-
-fn format_levels(config: &BrokerConfig) -> String {
-    config.delay_levels.to_string()
 }
 
 #[cfg(test)]

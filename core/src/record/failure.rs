@@ -24,32 +24,23 @@ pub fn interruptions(topic: &str, properties: &str) -> Option<i32> {
     count.parse().ok().filter(|count| *count >= 0)
 }
 
-/// The way in which a delivery failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
-    /// The consumer reported a failure.
-    Handler,
-    /// The invisible time ended without an ack.
-    Expired,
-    /// The consumer cannot decode or receive the message.
-    Invalid,
-    /// The consumer disconnected while it held the message.
-    Disconnected,
-    /// An operator skipped the message.
-    Skipped,
+crate::named_enum! {
+    /// The way in which a delivery failed.
+    pub enum Cause {
+        /// The consumer reported a failure.
+        Handler = "handler",
+        /// The invisible time ended without an ack.
+        Expired = "expired",
+        /// The consumer cannot decode or receive the message.
+        Invalid = "invalid",
+        /// The consumer disconnected while it held the message.
+        Disconnected = "disconnected",
+        /// An operator skipped the message.
+        Skipped = "skipped",
+    }
 }
 
 impl Cause {
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Handler => "handler",
-            Self::Expired => "expired",
-            Self::Invalid => "invalid",
-            Self::Disconnected => "disconnected",
-            Self::Skipped => "skipped",
-        }
-    }
-
     /// Returns whether the consumer itself has reported the failure.
     pub const fn is_reported(self) -> bool {
         matches!(self, Self::Handler | Self::Invalid)

@@ -448,10 +448,6 @@ impl Object<'_> {
         self.with(key, |out| int(out, value.into()));
     }
 
-    pub fn float(&mut self, key: &str, value: f64) {
-        self.with(key, |out| float(out, value));
-    }
-
     pub fn bool(&mut self, key: &str, value: bool) {
         self.with(key, |out| out.extend_from_slice(if value { b"true" } else { b"false" }));
     }

@@ -25,6 +25,20 @@ pub struct TopicConfig {
     pub attributes: Vec<(String, String)>,
 }
 
+/// Returns a default topic configuration with equal read and write queue counts.
+pub fn plain_config(name: &str, queue_count: i32, perm: i32) -> TopicConfig {
+    TopicConfig {
+        name: name.into(),
+        read_queues: queue_count,
+        write_queues: queue_count,
+        perm,
+        sys_flag: 0,
+        order: false,
+        filter_type: "SINGLE_TAG".into(),
+        attributes: Vec::new(),
+    }
+}
+
 /// A consumer's subscription to one topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subscription {

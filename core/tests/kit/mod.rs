@@ -91,14 +91,5 @@ pub fn pull(topic: &str, offset: i64) -> PullMessage<'_> {
 
 /// Returns the configuration of a readable and writable topic without attributes.
 pub fn topic_config(name: &str, queues: i32) -> TopicConfig {
-    TopicConfig {
-        name: name.into(),
-        read_queues: queues,
-        write_queues: queues,
-        perm: 6,
-        sys_flag: 0,
-        order: false,
-        filter_type: "SINGLE_TAG".into(),
-        attributes: Vec::new(),
-    }
+    crate::wire::types::plain_config(name, queues, 6)
 }

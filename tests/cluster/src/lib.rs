@@ -165,7 +165,7 @@ impl World {
             }
         };
         let mut tables = SavedTables::default();
-        for (table, bytes) in Table::VARIANTS.into_iter().filter_map(|table| Some((table, store.table(table)?))) {
+        for (table, bytes) in Table::ALL.into_iter().filter_map(|table| Some((table, store.table(table)?))) {
             tables.read(table, bytes).expect("a saved table decodes");
         }
         let broker = Broker::new(config, store, recovered, tables, self.now.mono.0, self.now);

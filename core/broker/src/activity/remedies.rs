@@ -78,7 +78,7 @@ impl<S: Store> Broker<S> {
             |reason| Err(Refusal::new(Code::ILLEGAL_OPERATION, format!("cannot remove the offsets: {reason}")));
         if self.clients.groups.consumers(group).is_some_and(|members| members.subscription(topic).is_some()) {
             return refuse("a connected consumer subscribes to the topic; stop it first");
-        } else if self.holds(group, topic) {
+        } else if self.has_hold(group, topic) {
             return refuse("the group holds the topic; remove it from the attribute retention.hold first");
         } else if self.lite_progress(group, topic).is_some() {
             return refuse("they are in lite topics; delete the group instead");

@@ -9,64 +9,36 @@ use skylark_core::time::Unix;
 /// about edges and to all others, so that many topics or edges do not evict a failover.
 pub const MAX_EVENTS: usize = 128;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum EventKind {
-    Started,
-    #[cfg(feature = "raft")]
-    Leader,
-    ReplicaUp,
-    ReplicaDown,
-    DiskFull,
-    DiskAvailable,
-    LogFull,
-    LogAvailable,
-    MessagesDropped,
-    MessagesLost,
-    BridgeUp,
-    BridgeDown,
-    EdgeHealthy,
-    EdgeBehind,
-    EdgeFailing,
-    EdgeOffline,
-    EdgeForgotten,
-    // The remaining kinds are about topics and consumer groups.
-    OffsetReset,
-    TopicCreated,
-    TopicUpdated,
-    TopicDeleted,
-    GroupDeleted,
+skylark_core::named_enum! {
+    /// The kind of an event in a `GET_BROKER_HISTORY` response.
+    pub enum EventKind {
+        Started = "started",
+        Leader = "leader",
+        ReplicaUp = "replicaUp",
+        ReplicaDown = "replicaDown",
+        DiskFull = "diskFull",
+        DiskAvailable = "diskAvailable",
+        LogFull = "logFull",
+        LogAvailable = "logAvailable",
+        MessagesDropped = "messagesDropped",
+        MessagesLost = "messagesLost",
+        BridgeUp = "bridgeUp",
+        BridgeDown = "bridgeDown",
+        EdgeHealthy = "edgeHealthy",
+        EdgeBehind = "edgeBehind",
+        EdgeFailing = "edgeFailing",
+        EdgeOffline = "edgeOffline",
+        EdgeForgotten = "edgeForgotten",
+        // The remaining kinds are about topics and consumer groups.
+        OffsetReset = "offsetReset",
+        TopicCreated = "topicCreated",
+        TopicUpdated = "topicUpdated",
+        TopicDeleted = "topicDeleted",
+        GroupDeleted = "groupDeleted",
+    }
 }
 
 impl EventKind {
-    /// Returns the name in a `GET_BROKER_HISTORY` response.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Started => "started",
-            #[cfg(feature = "raft")]
-            Self::Leader => "leader",
-            Self::ReplicaUp => "replicaUp",
-            Self::ReplicaDown => "replicaDown",
-            Self::DiskFull => "diskFull",
-            Self::DiskAvailable => "diskAvailable",
-            Self::LogFull => "logFull",
-            Self::LogAvailable => "logAvailable",
-            Self::MessagesDropped => "messagesDropped",
-            Self::MessagesLost => "messagesLost",
-            Self::BridgeUp => "bridgeUp",
-            Self::BridgeDown => "bridgeDown",
-            Self::EdgeHealthy => "edgeHealthy",
-            Self::EdgeBehind => "edgeBehind",
-            Self::EdgeFailing => "edgeFailing",
-            Self::EdgeOffline => "edgeOffline",
-            Self::EdgeForgotten => "edgeForgotten",
-            Self::OffsetReset => "offsetReset",
-            Self::TopicCreated => "topicCreated",
-            Self::TopicUpdated => "topicUpdated",
-            Self::TopicDeleted => "topicDeleted",
-            Self::GroupDeleted => "groupDeleted",
-        }
-    }
-
     /// Identifies the kinds that share a limit.
     fn category(self) -> u8 {
         u8::from(self >= Self::EdgeHealthy) + u8::from(self >= Self::OffsetReset)

@@ -185,10 +185,6 @@ impl<S: Store> Broker<S> {
         }
     }
 
-    pub(crate) fn holds(&self, group: &str, topic: &str) -> bool {
-        self.active_holds().any(|hold| hold.group == group && hold.topics.iter().any(|held| held == topic))
-    }
-
     /// Returns whether nothing suggests that `group` still needs the messages of `topic`.
     pub(crate) fn is_unused(&self, group: &str, topic: &str) -> bool {
         let (offsets, members) = (&self.tables.offsets, self.clients.groups.consumers(group));
@@ -201,7 +197,7 @@ impl<S: Store> Broker<S> {
             && members.is_none_or(|members| members.subscription(topic).is_none())
             && offsets.queue_offsets(group, topic).is_some()
             && !group.starts_with(BRIDGE_GROUP_PREFIX)
-            && !self.holds(group, topic)
+            && !self.has_hold(group, topic)
     }
 
     pub(crate) fn skip_undeliverable(&mut self, at: LogPos) {

@@ -6,7 +6,6 @@
 use alloc::borrow::ToOwned;
 use alloc::format;
 use alloc::string::String;
-use alloc::vec::Vec;
 use core::ops::Bound;
 
 use super::change_set::ChangeSet;
@@ -20,6 +19,7 @@ use skylark_core::wire::light;
 use skylark_core::wire::names::DRAIN_TOPIC;
 use skylark_core::wire::names::{BROKER_ONLY, is_name_char};
 use skylark_core::wire::reply::Refusal;
+pub use skylark_core::wire::types::plain_config;
 use skylark_core::wire::types::{DataVersion, TopicConfig};
 use skylark_store::consume_queue::TopicKey;
 
@@ -279,20 +279,6 @@ impl Topics {
         let max = if template.config.name == AUTO_CREATE { config.default_topic_queues } else { i32::MAX };
         let count = requested.clamp(1, template.config.write_queues.min(max).max(1));
         Some(plain_config(name, count, template.config.perm & !INHERIT))
-    }
-}
-
-/// Returns a default topic configuration with equal read and write queue counts.
-pub fn plain_config(name: &str, queue_count: i32, perm: i32) -> TopicConfig {
-    TopicConfig {
-        name: name.to_owned(),
-        read_queues: queue_count,
-        write_queues: queue_count,
-        perm,
-        sys_flag: 0,
-        order: false,
-        filter_type: "SINGLE_TAG".to_owned(),
-        attributes: Vec::new(),
     }
 }
 

@@ -5,9 +5,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::object::{Value, objects};
-use crate::wire::WireError;
-use crate::wire::json::{self, Reader};
+use super::object::{named_value, objects};
 
 objects! {
     ActivityTable {
@@ -89,56 +87,24 @@ objects! {
     }
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum MessageState {
-    #[default]
-    Unknown,
-    Waiting,
-    InFlight,
-    /// A delivery has failed, and another one follows.
-    Failed,
-    DeadLettered,
-    Filtered,
-    BeforeStart,
-    /// The group's offset has passed the message, which does not prove that a handler succeeded.
-    Passed,
-}
-
-impl MessageState {
-    const ALL: [Self; 7] = [
-        Self::Waiting,
-        Self::InFlight,
-        Self::Failed,
-        Self::DeadLettered,
-        Self::Filtered,
-        Self::BeforeStart,
-        Self::Passed,
-    ];
-
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Unknown => "unknown",
-            Self::Waiting => "waiting",
-            Self::InFlight => "inFlight",
-            Self::Failed => "failed",
-            Self::DeadLettered => "deadLettered",
-            Self::Filtered => "filtered",
-            Self::BeforeStart => "beforeStart",
-            Self::Passed => "passed",
-        }
+crate::named_enum! {
+    #[derive(Default)]
+    pub enum MessageState {
+        #[default]
+        Unknown = "unknown",
+        Waiting = "waiting",
+        InFlight = "inFlight",
+        /// A delivery has failed, and another one follows.
+        Failed = "failed",
+        DeadLettered = "deadLettered",
+        Filtered = "filtered",
+        BeforeStart = "beforeStart",
+        /// The group's offset has passed the message, which does not prove that a handler succeeded.
+        Passed = "passed",
     }
 }
 
-impl Value for MessageState {
-    fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        let name = r.string()?;
-        Ok(Self::ALL.into_iter().find(|state| state.name() == name).unwrap_or_default())
-    }
-
-    fn write(&self, out: &mut Vec<u8>) {
-        json::string(out, self.name());
-    }
-}
+named_value!(MessageState);
 
 impl Inspection {
     /// Returns the state of the message at `offset` if only the group's committed and fetched offsets are known.

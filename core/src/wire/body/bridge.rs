@@ -3,9 +3,9 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::object::{Value, objects};
+use super::object::{Value, named_value, objects};
 use crate::wire::WireError;
-use crate::wire::json::{self, Object, Reader};
+use crate::wire::json::{Object, Reader};
 
 /// Maximum number of topics that one bridge copies, in both directions together.
 pub const MAX_TOPICS: usize = 256;
@@ -49,61 +49,41 @@ objects! {
     }
 }
 
-/// The direction in which a topic is copied.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Direction {
-    /// From the local cluster to the remote one.
-    #[default]
-    Out,
-    /// From the remote cluster to the local one.
-    In,
+crate::named_enum! {
+    /// The direction in which a topic is copied.
+    #[derive(Default)]
+    pub enum Direction {
+        /// From the local cluster to the remote one.
+        #[default]
+        Out = "out",
+        /// From the remote cluster to the local one.
+        In = "in",
+    }
 }
 
-/// The state of a copied topic. Later variants are more severe, so a topic has the maximum of its queues' states.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum BridgeState {
-    /// The destination has every message.
-    Synced,
-    /// Messages are being copied.
-    Copying,
-    /// The bridge is finding its position, and no attempt has failed yet.
-    #[default]
-    Connecting,
-    /// A cluster or broker is unreachable. The bridge keeps retrying.
-    Offline,
-    /// A cluster refuses requests, for example because a permission or topic is missing. The bridge keeps retrying.
-    Paused,
-    /// Another running bridge has the same name.
-    Conflict,
-    /// The bridge is not running. A broker sets this state when the reports end.
-    Stopped,
-}
-
-impl Direction {
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Out => "out",
-            Self::In => "in",
-        }
+crate::named_enum! {
+    /// The state of a copied topic. Later variants are more severe, so a topic has the maximum of its queues' states.
+    #[derive(Default)]
+    pub enum BridgeState {
+        /// The destination has every message.
+        Synced = "synced",
+        /// Messages are being copied.
+        Copying = "copying",
+        /// The bridge is finding its position, and no attempt has failed yet.
+        #[default]
+        Connecting = "connecting",
+        /// A cluster or broker is unreachable. The bridge keeps retrying.
+        Offline = "offline",
+        /// A cluster refuses requests, for example because a permission or topic is missing. The bridge keeps retrying.
+        Paused = "paused",
+        /// Another running bridge has the same name.
+        Conflict = "conflict",
+        /// The bridge is not running. A broker sets this state when the reports end.
+        Stopped = "stopped",
     }
 }
 
 impl BridgeState {
-    pub const ALL: [Self; 7] =
-        [Self::Synced, Self::Copying, Self::Connecting, Self::Offline, Self::Paused, Self::Conflict, Self::Stopped];
-
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Synced => "synced",
-            Self::Copying => "copying",
-            Self::Connecting => "connecting",
-            Self::Offline => "offline",
-            Self::Paused => "paused",
-            Self::Conflict => "conflict",
-            Self::Stopped => "stopped",
-        }
-    }
-
     /// Returns whether new messages are copied.
     pub const fn is_up(self) -> bool {
         matches!(self, Self::Synced | Self::Copying)
@@ -123,26 +103,9 @@ impl BridgeStatus {
     }
 }
 
-impl Value for Direction {
-    fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        Ok(if r.text()? == "in" { Self::In } else { Self::Out })
-    }
+named_value!(Direction);
 
-    fn write(&self, out: &mut Vec<u8>) {
-        json::string(out, self.name());
-    }
-}
-
-impl Value for BridgeState {
-    fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        let name = r.text()?;
-        Ok(Self::ALL.into_iter().find(|state| state.name() == name).unwrap_or_default())
-    }
-
-    fn write(&self, out: &mut Vec<u8>) {
-        json::string(out, self.name());
-    }
-}
+named_value!(BridgeState);
 
 pub(super) fn write_count(o: &mut Object<'_>, key: &str, count: &(impl Copy + Into<Option<u64>>)) {
     o.put(key, &(*count).into().map(|count| i64::try_from(count).unwrap_or(i64::MAX)));

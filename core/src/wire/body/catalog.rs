@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::object::{Value, objects};
+use super::object::{Value, named_value, objects};
 use crate::wire::WireError;
 use crate::wire::json::{self, Reader};
 use crate::wire::types::TopicConfig;
@@ -17,31 +17,23 @@ pub const RETIRED: &str = "retired";
 /// The number of ranges in [`Holder::reports`] beyond which the two oldest are joined.
 const MAX_REPORT_RANGES: usize = 8;
 
-/// The kind of item that a row describes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
-    #[default]
-    Broker,
-    /// A user, with its password, policies and revoked subjects.
-    User,
-    Setting,
-    Group,
-    Topic,
-    /// The time at which each broker accepted the first lite topic of a parent.
-    Home,
+crate::named_enum! {
+    /// The kind of item that a row describes.
+    #[derive(Default)]
+    pub enum Kind {
+        #[default]
+        Broker = "broker",
+        /// A user, with its password, policies and revoked subjects.
+        User = "user",
+        Setting = "setting",
+        Group = "group",
+        Topic = "topic",
+        /// The time at which each broker accepted the first lite topic of a parent.
+        Home = "home",
+    }
 }
 
 impl Kind {
-    pub const ALL: [Self; 6] = [Self::Broker, Self::User, Self::Setting, Self::Group, Self::Topic, Self::Home];
-
-    pub const fn name(self) -> &'static str {
-        ["broker", "user", "setting", "group", "topic", "home"][self as usize]
-    }
-
-    pub fn parse(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.name() == name)
-    }
-
     /// Returns whether only the brokers that a row lists have the item.
     pub const fn is_placed(self) -> bool {
         matches!(self, Self::Topic | Self::Home)
@@ -300,15 +292,7 @@ impl Value for Arc<Row> {
     }
 }
 
-impl Value for Kind {
-    fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        Self::parse(&r.text()?).ok_or(WireError::Malformed { item: "kind of a catalog row", at: 0 })
-    }
-
-    fn write(&self, out: &mut Vec<u8>) {
-        json::string(out, self.name());
-    }
-}
+named_value!(Kind, "kind of a catalog row");
 
 impl Value for Text {
     fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {

@@ -3,9 +3,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::object::{Value, objects};
-use crate::wire::WireError;
-use crate::wire::json::{self, Reader};
+use super::object::{named_value, objects};
 
 /// The consumer group whose offsets mark the records that a drain has moved.
 pub const DRAIN_GROUP: &str = "CID_RMQ_SYS_DRAIN";
@@ -17,37 +15,10 @@ pub const LITE_MOVED: &str = "moved";
 /// messages from the former home.
 pub const MOVED_QUEUE: u32 = 1023;
 
-/// Declares an enum whose variants have names on the wire. The first variant is the default.
-macro_rules! named {
-    ($($(#[$doc:meta])* $type:ident { $($(#[$variant_doc:meta])* $variant:ident = $name:literal,)* })*) => { $(
-        $(#[$doc])*
-        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum $type { #[default] $($(#[$variant_doc])* $variant,)* }
-
-        impl $type {
-            pub const fn name(self) -> &'static str {
-                match self { $(Self::$variant => $name,)* }
-            }
-
-            pub fn parse(name: &str) -> Option<Self> {
-                match name { $($name => Some(Self::$variant),)* _ => None }
-            }
-        }
-
-        impl Value for $type {
-            fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
-                Self::parse(&r.text()?).ok_or(WireError::Malformed { item: stringify!($type), at: 0 })
-            }
-
-            fn write(&self, out: &mut Vec<u8>) {
-                json::string(out, self.name());
-            }
-        }
-    )* };
-}
-
-named! {
-    DrainState {
+crate::named_enum! {
+    #[derive(Default)]
+    pub enum DrainState {
+        #[default]
         Active = "active",
         /// The broker creates no topics automatically.
         Draining = "draining",
@@ -56,8 +27,10 @@ named! {
     }
 
     /// The action of a [`DrainStep`]. Every action can be repeated.
-    DrainAction {
+    #[derive(Default)]
+    pub enum DrainAction {
         /// Stores `offsets` and `lite_topics`. An ordinary group keeps an offset that it already has.
+        #[default]
         SetOffsets = "setOffsets",
         /// Starts a drain, or reverts [`Self::Seal`].
         Start = "start",
@@ -82,8 +55,10 @@ named! {
         ReleaseLite = "releaseLite",
     }
 
-    ObligationKind {
+    #[derive(Default)]
+    pub enum ObligationKind {
         /// Messages that a group has not received or not committed.
+        #[default]
         Backlog = "backlog",
         /// Popped messages that are not acknowledged.
         InFlight = "in-flight",
@@ -104,6 +79,10 @@ named! {
         Edge = "edge",
     }
 }
+
+named_value!(DrainState, "DrainState");
+named_value!(DrainAction, "DrainAction");
+named_value!(ObligationKind, "ObligationKind");
 
 objects! {
     /// The body of `GET_DRAIN_STATUS`.

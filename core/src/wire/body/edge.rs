@@ -4,9 +4,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::bridge::{BridgeState, BridgeStatus, BridgedTopic, MAX_TEXT, read_error, read_topics, write_count};
-use super::object::{Value, objects, write_nonempty};
-use crate::wire::WireError;
-use crate::wire::json::{self, Reader};
+use super::object::{named_value, objects, write_nonempty};
 
 /// Maximum size of an encoded [`EdgeReport`] in bytes.
 pub const MAX_REPORT_BYTES: usize = 2048;
@@ -54,18 +52,20 @@ objects! {
 /// The user, the subject and the name of an edge.
 pub type EdgeId = (String, String, String);
 
-/// A broker's assessment of an edge. The numbers are the values of the metric `skylark_edge_health`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum EdgeHealth {
-    Healthy = 0,
-    /// The broker has just become the master, and the edge still has time to reconnect.
-    #[default]
-    Unknown = 1,
-    /// The edge's oldest unsent message is older than `edgeBehindMs`.
-    Behind = 2,
-    /// The edge is connected, but cannot copy one of its mappings.
-    Failing = 3,
-    Offline = 4,
+crate::named_enum! {
+    /// A broker's assessment of an edge. The order, from 0, gives the values of the metric `skylark_edge_health`.
+    #[derive(Default)]
+    pub enum EdgeHealth {
+        Healthy = "healthy",
+        /// The broker has just become the master, and the edge still has time to reconnect.
+        #[default]
+        Unknown = "unknown",
+        /// The edge's oldest unsent message is older than `edgeBehindMs`.
+        Behind = "behind",
+        /// The edge is connected, but cannot copy one of its mappings.
+        Failing = "failing",
+        Offline = "offline",
+    }
 }
 
 impl EdgeReport {
@@ -115,18 +115,6 @@ impl Edge {
 }
 
 impl EdgeHealth {
-    pub const ALL: [Self; 5] = [Self::Healthy, Self::Unknown, Self::Behind, Self::Failing, Self::Offline];
-
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Healthy => "healthy",
-            Self::Unknown => "unknown",
-            Self::Behind => "behind",
-            Self::Failing => "failing",
-            Self::Offline => "offline",
-        }
-    }
-
     pub const fn is_unhealthy(self) -> bool {
         matches!(self, Self::Behind | Self::Failing | Self::Offline)
     }
@@ -136,13 +124,4 @@ impl EdgeHealth {
     }
 }
 
-impl Value for EdgeHealth {
-    fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        let name = r.text()?;
-        Ok(Self::ALL.into_iter().find(|health| health.name() == name).unwrap_or_default())
-    }
-
-    fn write(&self, out: &mut Vec<u8>) {
-        json::string(out, self.name());
-    }
-}
+named_value!(EdgeHealth);

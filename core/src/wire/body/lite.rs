@@ -4,10 +4,10 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::object::{Value, objects};
+use super::object::{Value, named_value, objects};
 use crate::ordered::OrdMap;
 use crate::wire::WireError;
-use crate::wire::json::{self, Reader};
+use crate::wire::json::Reader;
 
 objects! {
     /// The body of `LITE_SUBSCRIPTION_CTL`.
@@ -162,41 +162,22 @@ objects! {
     }
 }
 
-/// The operation that a [`SubscriptionChange`] applies to a client's set of lite topics.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum SubscriptionAction {
-    /// Adds the named lite topics. In an exclusive group, takes them over from other clients.
-    #[default]
-    Add,
-    Remove,
-    /// Replaces the set. A client repeats this action periodically and after it reconnects.
-    Replace,
-    /// Removes the client.
-    Clear,
-}
-
-impl SubscriptionAction {
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Add => "PARTIAL_ADD",
-            Self::Remove => "PARTIAL_REMOVE",
-            Self::Replace => "COMPLETE_ADD",
-            Self::Clear => "COMPLETE_REMOVE",
-        }
+crate::named_enum! {
+    /// The operation that a [`SubscriptionChange`] applies to a client's set of lite topics.
+    #[derive(Default)]
+    pub enum SubscriptionAction {
+        /// Adds the named lite topics. In an exclusive group, takes them over from other clients.
+        #[default]
+        Add = "PARTIAL_ADD",
+        Remove = "PARTIAL_REMOVE",
+        /// Replaces the set. A client repeats this action periodically and after it reconnects.
+        Replace = "COMPLETE_ADD",
+        /// Removes the client.
+        Clear = "COMPLETE_REMOVE",
     }
 }
 
-impl Value for SubscriptionAction {
-    fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        let name = r.text()?;
-        let action = [Self::Add, Self::Remove, Self::Replace, Self::Clear].into_iter().find(|a| a.name() == name);
-        action.ok_or(WireError::Malformed { item: "subscription action", at: 0 })
-    }
-
-    fn write(&self, out: &mut Vec<u8>) {
-        json::string(out, self.name());
-    }
-}
+named_value!(SubscriptionAction, "subscription action");
 
 /// The position at which a group continues in a lite topic that a client subscribes to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

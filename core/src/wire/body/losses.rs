@@ -40,50 +40,23 @@ objects! {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LossCause {
-    Age,
-    Disk,
-    Cap,
-    /// The topic's `reserve.time` or `lite.topic.expiration` ended.
-    Expiry,
-    /// A slave became the master without the messages.
-    Promotion,
-    /// A bridge's remote cluster deleted the messages.
-    Source,
-    /// A stored message was unreadable or had no valid destination.
-    Undeliverable,
-    /// A slave removed records that its master lacks.
-    Diverged,
-    /// An operator retired a broker without a complete drain.
-    Retired,
-}
-
-impl LossCause {
-    pub const ALL: [Self; 9] = [
-        Self::Age,
-        Self::Disk,
-        Self::Cap,
-        Self::Expiry,
-        Self::Promotion,
-        Self::Source,
-        Self::Undeliverable,
-        Self::Diverged,
-        Self::Retired,
-    ];
-
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Age => "age",
-            Self::Disk => "disk",
-            Self::Cap => "cap",
-            Self::Expiry => "expiry",
-            Self::Promotion => "promotion",
-            Self::Source => "source",
-            Self::Undeliverable => "undeliverable",
-            Self::Diverged => "diverged",
-            Self::Retired => "retired",
-        }
+crate::named_enum! {
+    pub enum LossCause {
+        Age = "age",
+        Disk = "disk",
+        Cap = "cap",
+        /// The topic's `reserve.time` or `lite.topic.expiration` ended.
+        Expiry = "expiry",
+        /// A slave became the master without the messages.
+        Promotion = "promotion",
+        /// A bridge's remote cluster deleted the messages.
+        Source = "source",
+        /// A stored message was unreadable or had no valid destination.
+        Undeliverable = "undeliverable",
+        /// A slave removed records that its master lacks.
+        Diverged = "diverged",
+        /// An operator retired a broker without a complete drain.
+        Retired = "retired",
     }
 }
 
@@ -94,7 +67,7 @@ impl Loss {
 
     /// Returns the cause in words, and the way to prevent further losses.
     pub fn explain(&self) -> (&str, &'static str) {
-        match LossCause::ALL.into_iter().find(|cause| cause.name() == self.cause) {
+        match LossCause::parse(&self.cause) {
             Some(LossCause::Age) => {
                 ("the retention time ended", "run the group's consumers, delete the group, or raise fileReservedTime")
             }

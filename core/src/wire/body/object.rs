@@ -98,13 +98,34 @@ macro_rules! codecs {
     };
 }
 
+/// Implements [`Value`] for a named enum. An unknown name reads as the default, or is an error about `$item`.
+macro_rules! named_value {
+    ($type:ty) => {
+        named_value!($type, else Ok(Self::default()));
+    };
+    ($type:ty, $item:literal) => {
+        named_value!($type, else Err($crate::wire::WireError::Malformed { item: $item, at: 0 }));
+    };
+    ($type:ty, else $unknown:expr) => {
+        impl $crate::wire::body::object::Value for $type {
+            fn read(r: &mut $crate::wire::json::Reader<'_>) -> Result<Self, $crate::wire::WireError> {
+                Self::parse(&r.text()?).map_or($unknown, Ok)
+            }
+
+            fn write(&self, out: &mut Vec<u8>) {
+                $crate::wire::json::string(out, self.name());
+            }
+        }
+    };
+}
+
 /// Selects an option's function if there is one, and otherwise the default.
 macro_rules! first {
     ($first:path $(, $default:path)?) => {
         $first
     };
 }
-pub(super) use {codecs, first, members, objects, read_object};
+pub(super) use {codecs, first, members, named_value, objects, read_object};
 
 /// Encodes an object whose members the closure adds.
 pub(super) fn encode_object(members: impl FnOnce(&mut Object<'_>)) -> Vec<u8> {

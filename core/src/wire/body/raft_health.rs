@@ -32,26 +32,15 @@ pub struct MemberHealth {
     pub lag_bytes: Option<u64>,
 }
 
-/// A member's role, or the reason that it cannot fill its role.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MemberState {
-    Leader,
-    Follower,
-    Learner,
-    /// The member responds, but is still joining the group or lacks part of the log.
-    Recovering,
-    Unreachable,
-}
-
-impl MemberState {
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Leader => "leader",
-            Self::Follower => "follower",
-            Self::Learner => "learner",
-            Self::Recovering => "recovering",
-            Self::Unreachable => "unreachable",
-        }
+crate::named_enum! {
+    /// A member's role, or the reason that it cannot fill its role.
+    pub enum MemberState {
+        Leader = "leader",
+        Follower = "follower",
+        Learner = "learner",
+        /// The member responds, but is still joining the group or lacks part of the log.
+        Recovering = "recovering",
+        Unreachable = "unreachable",
     }
 }
 

@@ -9,7 +9,7 @@ use super::{read_member, try_push};
 use crate::sorted;
 use crate::wire::WireError;
 use crate::wire::json::{self, Object, Reader};
-use crate::wire::types::{DataVersion, TopicConfig};
+use crate::wire::types::{DataVersion, TopicConfig, plain_config};
 
 /// Identifies a queue. Offset tables use it as their key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -73,7 +73,7 @@ pub(super) fn write_queue_table(out: &mut Vec<u8>, table: &[(MessageQueue, impl 
     });
 }
 
-members!(TopicConfig, default_topic(), {
+members!(TopicConfig, plain_config("", 16, 6), {
     attributes = "attributes" [read = read_sorted],
     order = "order",
     perm = "perm",
@@ -91,11 +91,6 @@ impl TopicConfig {
         self.write(&mut out);
         out
     }
-}
-
-fn default_topic() -> TopicConfig {
-    let (name, filter_type, attributes) = (String::new(), "SINGLE_TAG".into(), Vec::new());
-    TopicConfig { name, read_queues: 16, write_queues: 16, perm: 6, sys_flag: 0, order: false, filter_type, attributes }
 }
 
 /// Java may encode the enum as its ordinal.

@@ -127,8 +127,6 @@ pub mod pull_flag {
     pub const SUSPEND: i32 = 2;
     /// The broker must use the request's `subscription` and `expressionType`.
     pub const SUBSCRIPTION: i32 = 4;
-    /// The client uses a class filter, which Skylark does not support.
-    pub const CLASS_FILTER: i32 = 8;
     /// The request comes from a lite pull consumer.
     pub const LITE: i32 = 16;
     /// Skylark only: the broker may respond in parts as messages arrive. The request's limits apply to their sum.
@@ -161,25 +159,15 @@ pub struct QueueRef<'a> {
     pub queue_id: i32,
 }
 
-/// The operation of a [`Request::ClaimQueue`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Claim {
-    /// Claims the queue, unless another member has claimed it.
-    Acquire,
-    /// Claims the queue even if another member has claimed it.
-    TakeOver,
-    /// Releases the sender's claim.
-    Release,
-}
-
-impl Claim {
-    /// Returns the value of the header field `claim`.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Acquire => "acquire",
-            Self::TakeOver => "takeOver",
-            Self::Release => "release",
-        }
+crate::named_enum! {
+    /// The operation of a [`Request::ClaimQueue`], in its header field `claim`.
+    pub enum Claim {
+        /// Claims the queue, unless another member has claimed it.
+        Acquire = "acquire",
+        /// Claims the queue even if another member has claimed it.
+        TakeOver = "takeOver",
+        /// Releases the sender's claim.
+        Release = "release",
     }
 }
 

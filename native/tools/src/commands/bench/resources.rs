@@ -6,10 +6,11 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use skylark_client::{Client, Code, Credentials, ErrorKind, TopicConfig};
+use skylark_client::{Client, Code, Credentials, ErrorKind};
 use skylark_core::ordered::OrdMap;
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::request::{Admin, Body, Group, Namesrv, Request};
+use skylark_core::wire::types::plain_config;
 
 use super::Bench;
 use crate::commands::admin::transport::{Tcp, set_tls};
@@ -125,17 +126,7 @@ impl Resources {
     /// Creates the temporary topic and group on every master. After an error, some masters may have them.
     pub(super) async fn create(&mut self, queues: i32) -> Result<(), CommandError> {
         if let Some(topic) = self.temporary_topic() {
-            let config = TopicConfig {
-                name: topic.to_owned(),
-                read_queues: queues,
-                write_queues: queues,
-                perm: 6,
-                sys_flag: 0,
-                order: false,
-                filter_type: "SINGLE_TAG".to_owned(),
-                attributes: Vec::new(),
-            };
-            let request = Request::UpdateTopic { config };
+            let request = Request::UpdateTopic { config: plain_config(topic, queues, 6) };
             let results = join_all(self.masters.values().map(|address| self.send(address, &request))).await;
             self.is_untouched = results.iter().all(is_denied);
             results.into_iter().collect::<Result<(), _>>().map_err(|error| {
