@@ -3,12 +3,9 @@
 //! Each member computes its allocation independently, so all members must use the same sort order: queues by topic,
 //! broker name and queue id, and members by client id.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use md5::{Digest as _, Md5};
 
+use crate::prelude::*;
 use crate::sorted;
 
 /// Returns the contiguous range of `queues` allocated to the member `me`. Both `queues` and `members` must be sorted.

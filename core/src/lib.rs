@@ -31,6 +31,7 @@ mod named_enum;
 pub mod ordered;
 pub mod output;
 pub mod planted;
+pub mod prelude;
 pub mod record;
 pub mod retention;
 pub mod session;

@@ -3,14 +3,12 @@
 //! A driver calls any number of `handle_*` methods, drains the outputs, executes them outside the state machine's lock,
 //! and reports the results. Effects must be executed in the order of the outputs.
 
-use alloc::boxed::Box;
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use crate::auth::AccessControl;
 use crate::backend::StoreRequest;
 use crate::ids::{Call, ConnId, LinkId, LogPos};
+use crate::prelude::*;
 use crate::retention::Reason;
 use crate::wire::body::losses::Loss;
 use crate::wire::reply::Reply;

@@ -10,9 +10,8 @@
 //! The thresholds match Apache RocketMQ's (docs/internals/apache-notes.md), with one difference: forced cleanup deletes only enough
 //! to bring disk usage back to the `forced` threshold.
 
-use alloc::vec::Vec;
-
 use crate::ids::LogPos;
+use crate::prelude::*;
 use crate::time::Unix;
 
 const HOUR_MS: i64 = 3_600_000;
@@ -234,7 +233,6 @@ impl RetentionPolicy {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::vec;
 
     const GIB: u64 = 1 << 30;
     const NOON: i64 = 1_700_000_000_000 / (24 * HOUR_MS) * 24 * HOUR_MS + 12 * HOUR_MS;

@@ -12,13 +12,12 @@
 //! Invariants: a malformed frame closes the connection, and a well-formed request never does. Responses are encoded by
 //! `wire::encode` without a session, because a [`Call`] has everything they need.
 
-use alloc::boxed::Box;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::net::IpAddr;
 
 use crate::auth::{AccessControl, Principal, Token, tokens_disabled};
 use crate::ids::{Call, ConnId, RequestId};
+use crate::prelude::*;
 use crate::wire::WireError;
 use crate::wire::codes::{Code, request};
 use crate::wire::frame::{Frame, Frames, MAX_FRAME};

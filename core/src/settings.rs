@@ -7,13 +7,11 @@
 //! flags, environment variables and admin requests. Drivers read those sources and decide their precedence.
 
 use alloc::collections::VecDeque;
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::fmt;
 use core::net::{IpAddr, Ipv6Addr};
 use core::ops::RangeInclusive;
 
+use crate::prelude::*;
 use crate::sorted::sort;
 use crate::wire::codes::Code;
 use crate::wire::names::is_name_char;
@@ -390,7 +388,6 @@ pub fn is_address(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::string::ToString;
 
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Config {

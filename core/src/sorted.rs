@@ -1,8 +1,9 @@
 //! Sorting with a small code size. Each instantiation of a standard library sort adds 3 KiB to a wasm module, and
 //! [`sort_by`] a tenth of that.
 
-use alloc::vec::Vec;
 use core::cmp::Ordering;
+
+use crate::prelude::*;
 
 /// Sorts `items` in ascending order. The sort is unstable.
 pub fn sort<T: Ord>(items: &mut [T]) {

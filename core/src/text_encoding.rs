@@ -3,7 +3,7 @@
 //! The encoding is determined only by the first bytes of a file. Invalid byte sequences become U+FFFD instead of
 //! causing an error, so a configuration parser can ignore them in a comment and reject them in a value.
 
-use alloc::string::String;
+use crate::prelude::*;
 
 /// Decodes a file's contents and normalizes its line endings to `\n`.
 pub fn decode_text(bytes: &[u8]) -> String {
@@ -68,8 +68,6 @@ pub fn is_layout_control(c: char) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use alloc::format;
-    use alloc::vec::Vec;
 
     use super::*;
 

@@ -3,10 +3,7 @@
 //! Invariant: only a changed attribute is validated. A stored value that this release does not accept has no effect,
 //! and does not prevent other changes to the topic.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
+use crate::prelude::*;
 use crate::sorted::sort;
 use crate::wire::body::placement::{
     KEYS_MOVING, LITE_SINCE, PAUSED, REPLACED_BROKERS, format_replaced, merge_replaced, parse_replaced,

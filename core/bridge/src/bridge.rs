@@ -1,14 +1,12 @@
 //! The bridge's state machine: passes each input to its cluster and lane, and then lets every lane continue.
 
 use alloc::collections::VecDeque;
-use alloc::format;
-use alloc::string::ToString;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use skylark_core::ids::{Call, ConnAddrs, ConnId, LinkId, RequestId};
 use skylark_core::machine::{Admission, Machine, NoSlice};
 use skylark_core::output::Output;
+use skylark_core::prelude::*;
 use skylark_core::session::{Incoming, Session};
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::bridge::{BridgeState, BridgeStatus};

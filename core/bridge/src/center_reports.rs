@@ -5,9 +5,9 @@
 //! Invariant: a refused report affects neither the lanes nor the status.
 
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::bridge::BridgeState;
 use skylark_core::wire::body::edge::EdgeReport;

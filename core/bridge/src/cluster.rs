@@ -8,10 +8,7 @@
 //! - All requests to one address share one reconnect backoff. A request during the backoff fails without a dial.
 
 use alloc::collections::VecDeque;
-use alloc::format;
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use skylark_client_core::raw::RawBody;
 use skylark_client_core::{Client, ClientConfig, ClientError, ErrorKind, Event};
@@ -19,6 +16,7 @@ use skylark_core::ids::{ConnAddrs, ConnId, LinkId, RequestId};
 use skylark_core::machine::{Machine, NoSlice};
 use skylark_core::ordered::OrdMap;
 use skylark_core::output::Output;
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::bridge::BridgeState;
 use skylark_core::wire::codes::Code;

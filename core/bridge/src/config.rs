@@ -1,12 +1,10 @@
 //! The bridge's configuration, and the syntax of topic mappings.
 
-use alloc::format;
-use alloc::string::{String, ToString};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::fmt;
 use core::ops::RangeInclusive;
 
+use skylark_core::prelude::*;
 use skylark_core::settings::parse_duration;
 use skylark_core::wire::body::bridge::{MAX_NAME, MAX_TOPICS, is_valid_name};
 use skylark_core::wire::light::{self, LiteTopic, MAX_LITE_NAME};

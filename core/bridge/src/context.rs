@@ -1,9 +1,8 @@
 //! The parts of the bridge that its lanes share.
 
 use alloc::collections::VecDeque;
-use alloc::string::String;
-use alloc::vec::Vec;
 
+use skylark_core::prelude::*;
 use skylark_core::time::{Now, Unix};
 
 use crate::cluster::Cluster;

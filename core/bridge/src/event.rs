@@ -1,9 +1,9 @@
 //! The events that a bridge reports to its driver.
 
-use alloc::string::String;
 use core::fmt;
 
 use crate::config::Side;
+use skylark_core::prelude::*;
 
 /// A notification from the bridge. Its `Display` form is a log message.
 #[derive(Clone, Debug, PartialEq, Eq)]

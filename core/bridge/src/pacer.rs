@@ -4,9 +4,9 @@
 //! refusal names the time at which the quota allows the next send, so two refusals give the quota's rate. The pacer
 //! starts slightly below that rate and speeds up until the next refusal, in case the quota has been raised.
 
-use alloc::string::String;
 use alloc::sync::Arc;
 
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 
 use crate::config::Side;

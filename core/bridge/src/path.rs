@@ -7,8 +7,7 @@
 //! An older bridge extends only `BRIDGE_VIA`. If the lists differ in length, the path is therefore trusted unchecked.
 //! Paths are stored in both clusters, so neither the format nor the checksum may change.
 
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::record::properties::{self, BRIDGE_VIA};
 use skylark_core::record::{self, Record};
 

@@ -6,9 +6,7 @@
 //! The *origin* of a message is a hash of its first record and that record's place, which all its copies share. A copy
 //! has `LANE.ORIGIN` as its first field. In a marker, and in an older bridge's copy, the fingerprint stands in for it.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::wire::json;
 
 /// Maximum length of an encoded position in bytes.

@@ -4,10 +4,9 @@
 //! received message at another position. The mapping then loads its entries, and skips the records that they name.
 
 use alloc::collections::VecDeque;
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::lane::decode_entries;
 use skylark_core::wire::codes::Code;

@@ -3,12 +3,11 @@
 //! A copy keeps the body as stored, the flag and the application's properties. It loses the properties that made the
 //! source broker delay, route or attribute the message, and gains `BRIDGE_AT`, `BRIDGE_BORN` and its [`Path`].
 
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::net::{Ipv4Addr, SocketAddr};
 
 use skylark_core::ids::LogPos;
 use skylark_core::planted::{Bug, planted};
+use skylark_core::prelude::*;
 use skylark_core::record::properties::{self as p, BRIDGE_AT, BRIDGE_BORN, BRIDGE_VIA, LITE_TOPIC, UNIQ_KEY};
 use skylark_core::record::{self, MAX_PROPERTIES, Record, sys_flag};
 use skylark_core::time::Unix;

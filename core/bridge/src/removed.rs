@@ -2,9 +2,7 @@
 //!
 //! No route lists these queues and no broker serves pulls from them, but brokers report their offsets.
 
-use alloc::format;
-use alloc::string::String;
-
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::bridge::BridgeState;
 use skylark_core::wire::codes::Code;

@@ -1,11 +1,9 @@
 //! Tells the local masters about the bridge: its status, and the retention hold of a standalone bridge.
 
-use alloc::format;
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::codes::Code;

@@ -3,12 +3,10 @@
 //! A route stays in use while the NameServers are unreachable. The last known master of a broker stays known while the
 //! routes omit the broker, because a restarted NameServer knows no brokers at first.
 
-use alloc::format;
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::bridge::BridgeState;
 use skylark_core::wire::body::placement::Route;

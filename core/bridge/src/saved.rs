@@ -5,12 +5,10 @@
 //!
 //! Invariant: the bridge writes a value only on the connection on which it has read the previous one.
 
-use alloc::format;
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::bridge::BridgeState;
 use skylark_core::wire::body::lane::LaneState;

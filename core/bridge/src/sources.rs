@@ -5,11 +5,8 @@
 //! master's address. The day is `x` for a *former* broker, which the list keeps because its lanes show what the mapping
 //! has received.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 use skylark_core::wire::lane::MAX_POSITION;
 

@@ -1,11 +1,9 @@
 //! One bridged topic: finds its source queues, and summarizes its lanes.
 
-use alloc::format;
-use alloc::string::{String, ToString};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::body::bridge::{BridgeState, BridgedTopic, Direction};
 use skylark_core::wire::body::placement::is_absent;

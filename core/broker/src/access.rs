@@ -1,10 +1,10 @@
 //! Applies changed users and policies to the open connections.
 
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use skylark_core::ids::ConnId;
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_store::Store;
 
 use crate::Broker;

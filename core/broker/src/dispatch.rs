@@ -1,11 +1,10 @@
 //! Wakes suspended consumer requests and acknowledges sends when more of the log has been written, flushed, replicated
 //! or committed.
 
-use alloc::vec::Vec;
-
 use super::Broker;
 use super::consume::source::Source;
 use super::log::{AckOutcome, Dispatched, Watermark};
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::codes::request::OPEN_LANE;

@@ -3,13 +3,12 @@
 //! Invariant: the store's checkpoint is written only after the tables include what the log below it implies. A restart
 //! reads the log from the checkpoint on, and finds the later deliveries and Raft entries there.
 
-use alloc::vec::Vec;
-
 use skylark_core::backend::table_writer::not_saved;
 use skylark_core::catalog::HAS_CATALOG;
 use skylark_core::ids::LogPos;
 use skylark_core::output::Output;
 use skylark_core::planted::{Bug, planted};
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::codes::request;
 use skylark_core::wire::json;

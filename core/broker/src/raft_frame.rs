@@ -11,12 +11,10 @@
 //! A release that adds a kind or a field raises [`MAX_VERSION`], and relies on the addition only once the peer has
 //! announced that version. It raises [`MIN_VERSION`] only to end support for older releases.
 
-use alloc::boxed::Box;
-use alloc::vec::Vec;
-
 use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType};
 
 use skylark_core::ids::LogPos;
+use skylark_core::prelude::*;
 use skylark_core::wire::body::RaftMember;
 use skylark_core::wire::ha::encode_raft;
 
@@ -472,7 +470,6 @@ impl<'a> Reader<'a> {
 
 #[cfg(test)]
 mod tests {
-    use alloc::vec;
 
     use super::*;
     use skylark_core::wire::ha::{RAFT_HEADER_BYTES, ReplicationDecoder, ReplicationFrame};

@@ -2,12 +2,9 @@
 //!
 //! A runtime value is in force until the broker starts with a configuration in which that setting has been edited.
 
-use alloc::boxed::Box;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use skylark_core::config::BrokerConfig;
 use skylark_core::config::SETTINGS;
+use skylark_core::prelude::*;
 use skylark_core::settings::{self, Setting};
 use skylark_core::wire::body::settings::{SettingOverride, SettingTable};
 use skylark_store::SavedTables;

@@ -1,10 +1,8 @@
 //! Changes settings at runtime. `saved_settings` stores the changes and restores them at startup.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use skylark_core::config::{BrokerConfig, SETTINGS};
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::record::raft_marker::RAFT_TOPIC;
 use skylark_core::settings;
 use skylark_core::settings::Property;

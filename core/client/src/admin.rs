@@ -3,12 +3,10 @@
 //! Some calls need only a NameServer. The others look up the target brokers on a NameServer, send the request to each
 //! of them, and merge the responses into one result.
 
-use alloc::format;
-use alloc::string::{String, ToString};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::record::{Record, RecordError, sys_flag};
 use skylark_core::sorted;
 use skylark_core::time::{Now, Unix};

@@ -1,9 +1,6 @@
 //! The request and response types of admin calls. The `admin` module executes them.
 
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::{ClusterInfo, GroupMembers, TopicRoute};
 use skylark_core::wire::types::TopicConfig;

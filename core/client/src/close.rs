@@ -1,8 +1,6 @@
 //! Graceful shutdown: finishes in-flight sends, commits offsets, leaves groups and closes connections.
 
-use alloc::string::ToString;
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::request::Request;
 

@@ -1,9 +1,8 @@
 //! Client, send and subscription options. Unless noted otherwise, the defaults are those of the official Java client.
 
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::net::IpAddr;
 
+use skylark_core::prelude::*;
 use skylark_core::wire::sign::Credentials;
 
 /// Client configuration. All durations are in milliseconds.

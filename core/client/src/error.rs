@@ -3,10 +3,9 @@
 //! An error message states what failed and, where possible, how to fix it. The numeric code is the server's response
 //! code for a refused request, and otherwise the code that Apache's clients use for the same cause (10001 to 10005).
 
-use alloc::format;
-use alloc::string::String;
 use core::fmt;
 
+use skylark_core::prelude::*;
 use skylark_core::record::RecordError;
 use skylark_core::wire::codes::Code;
 

@@ -9,12 +9,10 @@
 //! A broker refuses a whole heartbeat if the user lacks permission for one group in it. The client then sends a separate
 //! heartbeat for each consumer group and one for its producers, so that the permitted ones keep working.
 
-use alloc::format;
-use alloc::string::{String, ToString};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::codes::{self, Code, Language};
 use skylark_core::wire::request::Request;

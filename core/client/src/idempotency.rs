@@ -1,8 +1,7 @@
 //! The keys with which a broker recognizes a repeated send, and a consumer a message that it has already processed.
 
-use alloc::string::String;
-
 use super::message::{DEDUP, Message, OutgoingMessage};
+use skylark_core::prelude::*;
 
 /// The property that holds the key. The npm package uses the same one.
 const IDEMPOTENCY_KEY: &str = "IDEMPOTENCY_KEY";

@@ -41,16 +41,13 @@ mod transfer;
 #[cfg(test)]
 mod tests;
 
-use alloc::boxed::Box;
 use alloc::collections::VecDeque;
-use alloc::format;
-use alloc::string::{String, ToString};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use skylark_core::ids::{Call, ConnAddrs, ConnId, LinkId, RequestId};
 use skylark_core::machine::{Admission, Machine, NoSlice};
 use skylark_core::output::Output;
+use skylark_core::prelude::*;
 use skylark_core::session::{Incoming, Session};
 use skylark_core::time::{Instant, Now};
 pub use skylark_core::wire::body::GroupMembers;

@@ -2,15 +2,13 @@
 //! their validation.
 
 use alloc::collections::BTreeMap;
-use alloc::format;
-use alloc::string::{String, ToString};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::fmt;
 use core::net::SocketAddr;
 use core::time::Duration;
 
 use skylark_core::ids::LogPos;
+use skylark_core::prelude::*;
 use skylark_core::record::{properties, sys_flag};
 use skylark_core::time::Unix;
 use skylark_core::wire::light::{is_light, is_valid_lite_name};

@@ -6,10 +6,9 @@
 //!
 //! Invariant: until the client closes, each request ends with one response or one failure.
 
-use alloc::vec::Vec;
-
 use skylark_core::ids::{ConnId, RequestId};
 use skylark_core::machine::Machine;
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::response::Response;

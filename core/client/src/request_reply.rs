@@ -3,14 +3,12 @@
 //! As in the Java client, a request message carries a correlation ID, the requester's client ID and a timeout. The
 //! consumer sends its reply to the broker, which pushes it to the requester.
 
-use alloc::format;
-use alloc::string::ToString;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::net::{Ipv4Addr, SocketAddr};
 
 use skylark_core::ids::{ConnId, LogPos};
 use skylark_core::machine::NoSlice;
+use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::{Refusal, Reply};

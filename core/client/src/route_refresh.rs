@@ -4,11 +4,9 @@
 //! may have caused. The results are cached in the `route_table` module. A reader of a lite topic needs no periodic
 //! refresh once its home is recorded, because its pull fails if the master or the home changes.
 
-use alloc::format;
-use alloc::string::{String, ToString};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::body::placement;
 use skylark_core::wire::codes::Code;

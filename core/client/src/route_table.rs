@@ -6,11 +6,10 @@
 //! A lite topic that a consumer reads has an entry under the name of its light queue, derived from its parent's route.
 
 use alloc::collections::VecDeque;
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::prelude::*;
 use skylark_core::sorted;
 use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::body::{TopicRoute, placement};
@@ -275,7 +274,6 @@ const MAX_QUEUES: usize = 65_536;
 
 #[cfg(test)]
 mod tests {
-    use alloc::string::ToString;
 
     use super::*;
     use skylark_core::wire::body::{BrokerData, QueueData};

@@ -9,11 +9,10 @@
 //!   lifetime, as in an outage, is requested again first.
 //! - The subject never changes.
 
-use alloc::format;
-use alloc::string::{String, ToString};
 use core::fmt;
 
 use skylark_core::ids::ConnId;
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::response::Response;

@@ -4,10 +4,7 @@
 //! the Java client's format, and publishes the records to the trace topic in batches. Trace messages do not count
 //! toward the limits on in-flight sends. Traces that cannot be sent are dropped and never block other work.
 
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::record::properties;
 use skylark_core::time::{Instant, Now, Unix};
 

@@ -1,11 +1,9 @@
 //! gRPC's message framing: a compression flag, a 4-byte big-endian length, and the message.
 
-use alloc::format;
-use alloc::vec::Vec;
-
 use bytes::{Buf as _, Bytes, BytesMut};
 
 use crate::{GrpcCode, GrpcError};
+use skylark_core::prelude::*;
 
 /// Size of the prefix before each message.
 pub const PREFIX_BYTES: usize = 5;

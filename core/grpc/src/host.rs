@@ -1,11 +1,10 @@
 //! The interface between the handlers and the driver that runs them.
 
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use bytes::Bytes;
 use skylark_broker::view::BrokerView;
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::body::{ClusterInfo, TopicRoute};
 use skylark_core::wire::reply::{Refusal, Reply};

@@ -25,8 +25,6 @@ pub mod telemetry;
 mod testing;
 pub mod validate;
 
-use alloc::format;
-
 use bytes::Bytes;
 pub use consumer::receive::receive;
 pub use consumer::{Received, named_broker};
@@ -36,8 +34,10 @@ pub use metadata::{Metadata, identify};
 pub use method::Method;
 pub use producer::{parse_send_request, transaction};
 use proto::decode;
+
 pub use proto::{Code, Status};
 pub use session::ClientState;
+use skylark_core::prelude::*;
 pub use status::{GrpcCode, GrpcError};
 
 /// Handles a unary call. `message` is the request without its prefix, and the result is the framed response.

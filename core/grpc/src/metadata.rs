@@ -1,11 +1,9 @@
 //! The request headers that the handlers use, and authentication by their signature.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::net::IpAddr;
 
 use skylark_core::auth::{AccessControl, Principal};
+use skylark_core::prelude::*;
 
 use crate::GrpcError;
 use crate::proto::{Code, Status};

@@ -2,13 +2,10 @@
 //!
 //! Invariant: a call is forwarded only to an address that a NameServer lists, never to one from a request.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use bytes::Bytes;
 use prost::Message;
 use skylark_broker::view::TopicView;
+use skylark_core::prelude::*;
 use skylark_core::wire::body::placement::{is_absent, key_queues, lite_broker};
 use skylark_core::wire::body::{BrokerData, QueueData, TopicRoute};
 

@@ -4,10 +4,9 @@
 //! and subscriptions are also learned from its heartbeats and receives.
 
 use alloc::collections::BTreeSet;
-use alloc::string::String;
-use alloc::vec::Vec;
 
 use bytes::Bytes;
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::codes::VERSION;
 use skylark_core::wire::reply::Reply;

@@ -1,8 +1,8 @@
 //! The two kinds of errors: a [`Status`] in a response's body, and a [`GrpcError`] in the HTTP/2 trailers.
 
-use alloc::string::String;
 use core::fmt;
 
+use skylark_core::prelude::*;
 use skylark_core::wire::reply::{Code as Remoting, Refusal};
 
 use crate::proto::{Code, Status};

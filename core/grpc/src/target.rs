@@ -1,9 +1,7 @@
 //! Extracts from a call what a front door needs in order to choose its broker.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use bytes::Bytes;
+use skylark_core::prelude::*;
 use skylark_core::record::java_hash;
 
 use crate::producer::{first_message, recalled_broker};

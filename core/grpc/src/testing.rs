@@ -3,10 +3,7 @@
 
 use alloc::collections::BTreeMap;
 use alloc::rc::Rc;
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
-use alloc::{format, vec};
 use core::cell::RefCell;
 use core::future::poll_fn;
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -21,6 +18,7 @@ use skylark_core::config::BrokerConfig;
 use skylark_core::ids::{Call, ConnAddrs, ConnId};
 use skylark_core::machine::Machine;
 use skylark_core::output::ServerEvent;
+use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::testing;
 use skylark_core::time::{Now, Unix};

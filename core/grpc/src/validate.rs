@@ -1,7 +1,6 @@
 //! Checks of the names in requests. They apply the broker's own rules, but return the specific gRPC codes.
 
-use alloc::format;
-
+use skylark_core::prelude::*;
 use skylark_core::wire::light::{MAX_LITE_NAME, is_valid_lite_name};
 use skylark_core::wire::names::is_name_char;
 

@@ -1,14 +1,12 @@
 //! Handlers for NameServer requests other than route lookup and broker registration.
 
-use alloc::string::{String, ToString};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
-use alloc::{format, vec};
 
 use skylark_core::auth::AccessControl;
 use skylark_core::backend::{StoreRequest, Table};
 use skylark_core::ids::{Call, LogPos};
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::settings;
 use skylark_core::time::Now;
 use skylark_core::wire::body::placement::WRITE;

@@ -3,9 +3,7 @@
 //! The NameServer takes rows from any broker and passes them to the others. It also passes each broker's report to the
 //! owner. From the rows, it learns the users, the homes of lite topics, and the topics of the brokers that are down.
 
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use skylark_core::auth::{AccessControl, Users};
 use skylark_core::backend::Table;
@@ -13,6 +11,7 @@ use skylark_core::catalog::{self, Catalog, HAS_CATALOG, MAX_STATUS_WAITERS, STAT
 use skylark_core::ids::{Call, ConnId};
 use skylark_core::ordered::OrdMap;
 use skylark_core::output::Output;
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::catalog::{CatalogStatus, Kind, Report, Row, SyncRequest, SyncResponse};
 use skylark_core::wire::codes::Code;

@@ -1,13 +1,12 @@
 //! NameServer settings, with Apache RocketMQ's keys and defaults.
 
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr};
 
 use skylark_core::auth::{
     AuthConfig, codes, credentials, format_codes, format_credentials, networks, required_claims, subject_claims,
     token_secret, token_text,
 };
+use skylark_core::prelude::*;
 use skylark_core::settings::{TlsServer, boolean, client_auth, file, ip, number, tls_mode};
 
 /// NameServer configuration.

@@ -3,9 +3,7 @@
 //! An entry lasts until its address or a replacement registers, or for 24 hours. A Raft node registers with ID 0 only
 //! while it is the leader, so its replacement is recognized by the ID that it has as a follower.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_core::wire::json;
 use skylark_core::wire::types::RegisterBroker;

@@ -3,13 +3,10 @@
 //! The rule does not depend on the order of registrations, so NameServers agree. The result is stored in the KV config,
 //! so that it outlasts a restart while the home is down.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use skylark_core::backend::Table;
 use skylark_core::ordered::OrdMap;
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::wire::body::catalog::Row;
 use skylark_core::wire::body::placement::{HOMES, LITE_SINCE, parse_home};
 use skylark_core::wire::types::RegisterBroker;

@@ -3,11 +3,8 @@
 //!
 //! Invariant: the table's size is limited (SEC-10).
 
-use alloc::borrow::ToOwned;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::wire::WireError;
 use skylark_core::wire::body::kv::{encode_kv_config, kv_config};
 use skylark_core::wire::codes::Code;

@@ -26,10 +26,7 @@ pub mod routes;
 mod tests;
 
 use alloc::collections::VecDeque;
-use alloc::format;
-use alloc::string::{String, ToString};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use skylark_core::auth::{AccessControl, Users};
@@ -40,6 +37,7 @@ use skylark_core::ids::{Call, ConnAddrs, ConnId, RequestId};
 use skylark_core::machine::{Admission, Machine, Never, NoSlice};
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::{BrokerData, KeyValues, TopicList, placement};
 use skylark_core::wire::codes::Code;

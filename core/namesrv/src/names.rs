@@ -4,12 +4,9 @@
 //! from a second broker with the same name, the NameServer sends the current holder a request. A holder that does not
 //! respond in time loses the name.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use skylark_core::ids::{ConnId, RequestId};
 use skylark_core::output::Output;
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::encode;

@@ -1,12 +1,10 @@
 //! The route tables: clusters, brokers and the queues of each topic. Registration applies Apache RocketMQ's rules in
 //! the same order (see docs/internals/apache-notes.md).
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::cmp::Ordering;
 
 use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::prelude::*;
 use skylark_core::wire::body::catalog::{Entry, Row, Text};
 use skylark_core::wire::body::placement::{
     REPLACED_BROKERS, WRITE, format_key_queues, format_replaced, key_queues, master_of, merge_replaced,
@@ -541,7 +539,6 @@ const SYNC_MEMBER_PREFIX: &str = "rmq_sys_SYNC_BROKER_MEMBER_";
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::vec;
     use skylark_core::wire::types::TopicConfig;
 
     fn topic(name: &str) -> TopicConfig {

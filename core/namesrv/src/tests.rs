@@ -1,8 +1,7 @@
 //! Tests of the NameServer state machine. The route table tests are in `routes.rs`.
 
-use alloc::vec;
-
 use skylark_core::backend::{StoreError, StoreRequest, Table};
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 use skylark_core::wire::reply::GenericResponse;
 use skylark_core::wire::request::Body;

@@ -3,13 +3,11 @@
 //! Invariant: a refusal never quotes the token.
 
 use alloc::borrow::Cow;
-use alloc::format;
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use super::{Actions, Subject, Token, TokenConfig, token_text};
 use crate::ordered::OrdMap;
+use crate::prelude::*;
 use crate::time::Unix;
 use crate::wire::json::Reader;
 use crate::wire::light::{LiteTopic, is_valid_lite_name};

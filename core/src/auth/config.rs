@@ -1,12 +1,9 @@
 //! Authentication and authorization settings, with their parsers and formatters. None can change at runtime (SEC-2).
 
-use alloc::borrow::ToOwned;
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
 use core::fmt;
 
 use super::Cidr;
+use crate::prelude::*;
 use crate::wire::json::Reader;
 use crate::wire::sign::{Credentials, Secret};
 

@@ -24,12 +24,10 @@ mod send_rules;
 mod token;
 mod users;
 
-use alloc::format;
-use alloc::string::{String, ToString as _};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::net::IpAddr;
 
+use crate::prelude::*;
 use crate::record::properties;
 use crate::time::Unix;
 use crate::wire::body::catalog::Text;

@@ -4,12 +4,11 @@
 //! a token. `Topic:parent/name` matches lite topics, and a pattern that matches a parent also matches its lite topics.
 //! `Topic:parent/${grant}` matches the lite topics that the sender's token grants.
 
-use alloc::format;
-use alloc::string::String;
 use core::cmp::Reverse;
 use core::fmt;
 
 use super::policy::invalid;
+use crate::prelude::*;
 use crate::wire::light::{LiteTopic, is_valid_lite_name};
 use crate::wire::names::{RETRY_PREFIX, parse_unique_retry};
 use crate::wire::reply::Refusal;

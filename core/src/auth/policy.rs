@@ -6,15 +6,12 @@
 //! entry matches, access is denied.
 //! Apache 5.3.3 intends the same order but sorts incorrectly; later versions sort correctly.
 
-use alloc::borrow::ToOwned;
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
 use core::fmt;
 use core::net::IpAddr;
 
 use super::Subject;
 use super::pattern::{Pattern, Resource, ResourceKind};
+use crate::prelude::*;
 use crate::wire::WireError;
 use crate::wire::codes::Code;
 use crate::wire::json::{Object, Reader};

@@ -9,11 +9,10 @@
 //! permission. For example, a message addressed by physical offset can belong to any topic, so reading it requires
 //! permission for its topic or for the cluster.
 
-use alloc::format;
-
 use super::pattern::{Resource, ResourceKind};
 use super::policy::Actions;
 use super::send_rules::check_send;
+use crate::prelude::*;
 use crate::wire::WireError;
 use crate::wire::body::consumers::{LockRequest, group_configs};
 use crate::wire::body::lite::subscription_changes;

@@ -1,11 +1,10 @@
 //! The permissions that a send requires. They depend on the properties of each message, which can name a lite topic and
 //! other light queues (SEC-4).
 
-use alloc::format;
-
 use super::pattern::{Resource, ResourceKind};
 use super::policy::Actions;
 use super::rules::topic_permission;
+use crate::prelude::*;
 use crate::record::batch;
 use crate::record::properties::{self, LITE_TOPIC, MULTI_DISPATCH, RETRY_TOPIC, TIMER_DEL_UNIQKEY};
 use crate::wire::codes::Code;

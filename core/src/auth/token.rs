@@ -1,14 +1,12 @@
 //! The identity in a verified token (JWT). Drivers verify its signature, and `claims` checks the rest.
 
-use alloc::string::String;
-use alloc::string::ToString as _;
 use alloc::sync::Arc;
 use core::fmt::Write as _;
 
-use alloc::vec::Vec;
 use sha2::{Digest as _, Sha256};
 
 use super::{Grants, Principal};
+use crate::prelude::*;
 use crate::time::Unix;
 use crate::wire::codes::{Code, request};
 use crate::wire::light::is_valid_lite_name;

@@ -2,16 +2,14 @@
 //!
 //! Invariants: passwords are written only to the users file (SEC-13), and the table size is limited (SEC-10).
 
-use alloc::format;
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use super::Subject;
 use super::claims::{LEEWAY_MS, MAX_LIFETIME_MS};
 use super::pattern::Pattern;
 use super::policy::{Policies, invalid, is_default};
 use crate::ordered::OrdMap;
+use crate::prelude::*;
 use crate::time::Unix;
 use crate::wire::WireError;
 use crate::wire::body::catalog::Text;

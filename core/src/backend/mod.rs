@@ -7,10 +7,8 @@ mod payload;
 mod table;
 pub mod table_writer;
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use crate::ids::{LoadId, LogPos, QueueOffset};
+use crate::prelude::*;
 use crate::retention::DiskUsage;
 use crate::time::Unix;
 pub use payload::{

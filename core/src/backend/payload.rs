@@ -1,13 +1,11 @@
 //! The parts of a [`StoreRequest`](super::StoreRequest) that address the ConsumeQueues, the key index, the timer files,
 //! the light index and the kept records.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::fmt;
 use core::ops::Range;
 
 use crate::ids::{LogPos, QueueOffset};
+use crate::prelude::*;
 use crate::time::Unix;
 
 /// A queue whose minimum offset must be updated after retention deletes log segments. The storage backend finds the new

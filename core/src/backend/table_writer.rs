@@ -10,11 +10,10 @@
 //! the meantime go into the next save.
 
 use alloc::collections::VecDeque;
-use alloc::format;
-use alloc::vec::Vec;
 
 use crate::backend::{StoreError, StoreRequest, Table};
 use crate::ids::{Call, LogPos};
+use crate::prelude::*;
 use crate::time::Instant;
 use crate::wire::codes::Code;
 use crate::wire::reply::Refusal;

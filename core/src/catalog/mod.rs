@@ -12,15 +12,14 @@ pub mod seal;
 #[cfg(test)]
 mod tests;
 
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::hash::Hasher;
 
 use twox_hash::XxHash64;
 
 use crate::ordered::{OrdMap, OrdSet};
 use crate::planted::{Bug, planted};
+use crate::prelude::*;
 use crate::wire::body::catalog::{CatalogStatus, Head, Kind, RETIRED, Row, Stamp};
 pub use owner::Draft;
 

@@ -2,13 +2,12 @@
 //!
 //! Invariant: adopting one broker's report changes the value of no other listed broker, except for a lockout.
 
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use super::{Catalog, is_droppable};
 use crate::auth::Users;
 use crate::ordered::OrdMap;
+use crate::prelude::*;
 use crate::time::Unix;
 use crate::wire::body::catalog::{Entry, Head, Kind, Report, ReportItem, Row, Text};
 

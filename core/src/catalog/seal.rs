@@ -2,11 +2,10 @@
 //!
 //! Core has no random source, so the nonce is a MAC of the plaintext. It repeats only if the message does.
 
-use alloc::vec::Vec;
-
 use chacha20poly1305::aead::Aead;
 use chacha20poly1305::{ChaCha20Poly1305, KeyInit};
 
+use crate::prelude::*;
 use crate::wire::sign::Secret;
 
 /// Encrypts a message. Without a secret, the message stays as it is, and must contain no user.

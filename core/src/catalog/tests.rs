@@ -1,10 +1,9 @@
 //! Tests the rules by which the owner writes rows and copies merge them.
 
-use alloc::format;
-
 use proptest::prelude::*;
 
 use super::*;
+use crate::prelude::*;
 use crate::time::Unix;
 use crate::wire::body::catalog::{ACTIVE, CatalogFile, Report, ReportItem, Text};
 use crate::wire::sign::Secret;

@@ -1,10 +1,10 @@
 //! The entries of the `haSlaves` setting.
 
-use alloc::string::String;
 use core::fmt;
 use core::net::IpAddr;
 
 use crate::auth::Cidr;
+use crate::prelude::*;
 use crate::settings::is_host;
 
 /// A set of hosts that may connect to the replication port.
@@ -51,7 +51,6 @@ impl fmt::Display for HostPattern {
 
 #[cfg(test)]
 mod tests {
-    use alloc::string::ToString;
 
     use super::*;
 

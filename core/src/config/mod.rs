@@ -5,14 +5,12 @@ mod host_pattern;
 pub mod raft;
 mod settings;
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 pub use self::host_pattern::HostPattern;
 pub use self::settings::SETTINGS;
 use crate::auth::AuthConfig;
+use crate::prelude::*;
 use crate::record::DelayLevels;
 use crate::retention::RetentionPolicy;
 use crate::settings::{TlsClient, TlsServer};

@@ -1,10 +1,6 @@
 //! Parsing and formatting of the Raft settings. As in DLedger, nodes are named `n0`, `n1` and so on.
 
-use alloc::borrow::ToOwned;
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
+use crate::prelude::*;
 use crate::settings::{is_address, name};
 
 /// Parses a Raft group name, which may be empty.

@@ -4,10 +4,6 @@
 //! are `fixed`, so they cannot change at runtime. A setting is `live` (changeable at runtime) only if the broker reads
 //! its field on every use.
 
-use alloc::borrow::ToOwned;
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
 use core::net::IpAddr;
 
 use crate::auth::{
@@ -16,6 +12,7 @@ use crate::auth::{
 };
 use crate::config::raft::{format_members, member_name, parse_group_name, parse_member, parse_members};
 use crate::config::{BrokerConfig, FlushMode, HostPattern, MAX_IN_FLIGHT_PER_QUEUE, Role, WhenLogFull};
+use crate::prelude::*;
 use crate::record::{DelayLevels, MAX_BODY};
 use crate::retention::{self, LIMITS};
 use crate::settings::{boolean, bytes, client_auth, file, ip, is_address, is_host, name, number, tls_mode};

@@ -14,12 +14,13 @@ mod set;
 #[cfg(test)]
 mod tests;
 
-use alloc::vec::Vec;
 use core::borrow::Borrow;
 use core::ops::{Bound, Index, RangeBounds};
 use core::{fmt, mem};
 
 use iter::Walk;
+
+use crate::prelude::*;
 pub use iter::{IntoIter, IntoKeys, IntoValues, Iter, IterMut, Keys, Values, ValuesMut};
 pub use set::OrdSet;
 

@@ -1,11 +1,11 @@
 //! Compares [`OrdMap`] with `BTreeMap`.
 
 use alloc::collections::BTreeMap;
-use alloc::format;
 
 use proptest::prelude::*;
 
 use super::*;
+use crate::prelude::*;
 
 /// A value so large that a chunk has only 32 entries.
 type Value = [u64; 16];

@@ -3,9 +3,8 @@
 //! Layout per message, with sizes in bytes: total size (4), magic and CRC (4 each, zero and ignored), flag (4), body
 //! length (4), body, properties length (2), properties. The decoder ignores the total size and uses the inner lengths.
 
-use alloc::vec::Vec;
-
 use super::RecordError;
+use crate::prelude::*;
 
 /// Maximum number of messages in a batch.
 pub const MAX_MESSAGES: usize = 65_536;

@@ -1,10 +1,9 @@
 //! Decompression of message bodies. Every function stops at a size limit (SEC-9).
 
-use alloc::vec::Vec;
-
 use miniz_oxide::inflate::{self, DecompressError, TINFLStatus};
 
 use super::sys_flag;
+use crate::prelude::*;
 
 /// The reason why a body cannot be decompressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

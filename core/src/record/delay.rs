@@ -3,12 +3,10 @@
 //! A delay-level message is held in [`SCHEDULE_TOPIC`] and a timer message in [`TIMER_TOPIC`]. Both store their
 //! destination in the `REAL_TOPIC` and `REAL_QID` properties. `broker::deferred` delivers them.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::fmt;
 
 use super::properties;
+use crate::prelude::*;
 
 /// The topic that holds delay-level messages until they are due. Each level uses queue `level - 1`.
 pub const SCHEDULE_TOPIC: &str = "SCHEDULE_TOPIC_XXXX";

@@ -3,14 +3,13 @@
 //! [`NewRecord::size`] validates the limits and returns the exact size, so that the caller can reserve a log position.
 //! [`NewRecord::write`] then writes exactly that many bytes.
 
-use alloc::format;
-use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use super::decode::{CRC_PROPERTY_LEN, MAGIC_V1, MAGIC_V2};
 use super::properties::SEPARATOR;
 use super::{MAX_BODY, MAX_PROPERTIES, MAX_TOPIC, Record, crc, sys_flag};
 use crate::ids::{LogPos, QueueOffset};
+use crate::prelude::*;
 use crate::time::Unix;
 use crate::wire::codes::Code;
 use crate::wire::reply::Refusal;

@@ -1,7 +1,6 @@
 //! The reason that a dead letter records, and the form in which a client reports it.
 
-use alloc::format;
-use alloc::string::String;
+use crate::prelude::*;
 
 /// The property of a dead letter that has the name of its [`Cause`]. It is missing if a restart erased the cause.
 pub const DLQ_CAUSE: &str = "DLQ_CAUSE";

@@ -4,8 +4,8 @@
 //! order, and the last duplicate wins.
 
 use alloc::borrow::Cow;
-use alloc::string::String;
 
+use crate::prelude::*;
 use crate::wire::first_of;
 
 /// Terminates each property.

@@ -5,9 +5,8 @@
 //! makes both the messages and the Raft entry durable. The ConsumeQueue of [`RAFT_TOPIC`] maps each Raft index to the
 //! log position of its marker. See [`index`].
 
-use alloc::vec::Vec;
-
 use crate::ids::{LogPos, QueueOffset};
+use crate::prelude::*;
 
 /// The topic whose queue 0 holds the entry markers: the records that end each Raft entry in the CommitLog.
 pub const RAFT_TOPIC: &str = "rmq_sys_RAFT";

@@ -5,10 +5,9 @@
 //! generates more than 65,536 in one millisecond. The driver supplies the address, process id and hash, which keep keys
 //! from different generators distinct.
 
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::net::IpAddr;
 
+use crate::prelude::*;
 use crate::time::{Now, Unix};
 use crate::wire::id::hex;
 

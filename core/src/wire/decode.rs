@@ -3,11 +3,6 @@
 //! A request with a missing or invalid field is refused with `SYSTEM_ERROR` and a remark that names the field. The
 //! connection stays open.
 
-use alloc::borrow::ToOwned;
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::body;
 use super::codes::{Code, VERSION_MAPPINGS, VERSION_MAX_RECONSUME, VERSION_STANDARD_JSON, request as rc};
 use super::decimal::parse_i64;
@@ -19,6 +14,7 @@ use super::request::{
     ProducerRequest, PullMessage, QueryMessage, QueueRef, Request, SendMessage,
 };
 use super::types::{RegisterBroker, TopicConfig};
+use crate::prelude::*;
 use crate::sorted;
 use crate::time::Unix;
 #[cfg(feature = "server")]

@@ -4,8 +4,6 @@
 //! have sorted keys. A response uses a binary header if the request did and the code fits in 16 bits. Frequent
 //! responses avoid `core::fmt`.
 
-use alloc::vec::Vec;
-
 use super::codes::{Language, VERSION, request as rc};
 use super::frame::{Frame, MAX_HEADER};
 use super::id::{crc, write_offset_id};
@@ -16,6 +14,7 @@ use super::request::{Admin, Boundary, LastRead, PullMessage, QueueRef, Request, 
 use super::types::{RegisterBroker, TopicConfig};
 use super::{body, json};
 use crate::ids::{Call, RequestId};
+use crate::prelude::*;
 #[cfg(feature = "server")]
 use crate::wire::ha::{ADD_MEMBER, REMOVE_MEMBER};
 

@@ -1,12 +1,10 @@
 //! The Prometheus text format, and the metrics of a bridge, which both a broker and a standalone bridge export.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::fmt::Write as _;
 
 use super::body::bridge::{BridgeState, BridgeStatus};
 use crate::ordered::OrdMap;
+use crate::prelude::*;
 
 /// Maximum total number of samples; further samples are dropped (SEC-10). Apache's `metricsOtelCardinalityLimit` allows
 /// 50,000 per metric.

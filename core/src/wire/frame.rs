@@ -7,13 +7,13 @@
 //! Invariants: every length is checked before use (SEC-8), and no input causes a panic (SEC-16). UTF-8 is validated
 //! only when a field is read as a string.
 
-use alloc::vec::Vec;
 use core::slice;
 
 use super::WireError;
 use super::codes::Language;
 use super::header::{self, Field, Header, HeaderScanner, Span};
 use crate::ids::{Call, ConnId, RequestId};
+use crate::prelude::*;
 
 /// Default limit for the size of a whole frame, in bytes.
 pub const MAX_FRAME: usize = 16 << 20;

@@ -1,9 +1,8 @@
 //! Skylark's additions to the protocol for a front door. Each request is the first frame of a connection, and never reaches
 //! a state machine.
 
-use alloc::vec::Vec;
-
 use super::encode;
+use crate::prelude::*;
 
 /// Asks a front door to pass the rest of the connection to the server at the address `to`.
 pub const TUNNEL: i32 = 190_100;

@@ -7,10 +7,9 @@
 //! Raft nodes use the same kind of port. Each node sends on connections that it opened, in frames that do start with a
 //! magic number (see `skylark_broker::raft_frame`).
 
-use alloc::vec::Vec;
-
 use super::WireError;
 use crate::ids::LogPos;
+use crate::prelude::*;
 
 /// Whether this build decodes replication frames and Raft markers. The npm client omits them to stay small.
 pub const HAS_REPLICATION: bool = cfg!(feature = "server");

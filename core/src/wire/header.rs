@@ -8,11 +8,10 @@
 //!
 //! Invariants: nothing outside the header is read or written, and no input causes a panic (SEC-16).
 
-use alloc::vec::Vec;
-
 use super::WireError;
 use super::codes::Language;
 use super::decimal::parse_i32;
+use crate::prelude::*;
 
 /// Maximum number of fields in a header.
 const MAX_FIELDS: usize = 1024;

@@ -1,10 +1,9 @@
 //! Encodings and hashes shared by headers and records: offset message ids, Base64, Java's string hash and the CRC.
 
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::net::{IpAddr, SocketAddr};
 
 use crate::ids::LogPos;
+use crate::prelude::*;
 
 /// Appends `bytes` as uppercase hex.
 pub(crate) fn hex(out: &mut Vec<u8>, bytes: &[u8]) {

@@ -8,11 +8,10 @@
 //! Frame headers have their own scanner in `wire::header`.
 
 use alloc::borrow::Cow;
-use alloc::string::String;
-use alloc::vec::Vec;
 
 use super::WireError;
 use super::decimal::{NINE_DIGITS, parse_i64, significant_digits};
+use crate::prelude::*;
 
 /// Maximum nesting depth of a JSON value.
 pub const MAX_DEPTH: usize = 32;

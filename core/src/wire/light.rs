@@ -5,9 +5,9 @@
 //! belongs to a parent topic.
 
 use alloc::borrow::Cow;
-use alloc::string::String;
 
 use super::names::is_name_char;
+use crate::prelude::*;
 
 /// The prefix of every light queue's name.
 pub const PREFIX: &str = "%LMQ%";

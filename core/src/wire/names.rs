@@ -1,7 +1,6 @@
 //! Rules for topic, group, broker and cluster names (SEC-3). Callers enforce their own length limits.
 
-use alloc::format;
-use alloc::string::String;
+use crate::prelude::*;
 
 /// Returns whether `c` is allowed in the name of a topic, group, broker or cluster. This is RocketMQ's character set,
 /// which makes every name usable as a directory name.

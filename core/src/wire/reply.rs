@@ -1,11 +1,9 @@
 //! Typed responses and refusals. Responses are generic over the log slice type that carries stored messages.
 
-use alloc::boxed::Box;
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use crate::ids::LogPos;
+use crate::prelude::*;
 use crate::time::Unix;
 
 /// A response code of the RocketMQ protocol.

@@ -6,8 +6,6 @@
 //!
 //! Invariants (SEC-13): `Debug` output never includes a secret, and secrets are compared in constant time.
 
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::fmt;
 
 use hmac::{Hmac, KeyInit, Mac};
@@ -18,6 +16,7 @@ use super::frame::{Frame, Frames};
 use super::request::Request;
 use super::{encode, json};
 use crate::ids::RequestId;
+use crate::prelude::*;
 
 /// The header field that identifies the signer.
 pub const ACCESS_KEY: &str = "AccessKey";

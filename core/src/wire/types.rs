@@ -1,7 +1,6 @@
 //! Structs that both requests and bodies carry: topic settings, subscriptions, heartbeats and broker registrations.
 
-use alloc::string::String;
-use alloc::vec::Vec;
+use crate::prelude::*;
 
 /// The configuration of a topic on one broker.
 #[derive(Clone, Debug, PartialEq, Eq)]

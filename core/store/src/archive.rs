@@ -24,11 +24,10 @@
 //! This module does no I/O. [`Writer`] returns the bytes to write, and [`Reader`] accepts input in chunks of any size.
 //! [`scan_range`] splits a log into ranges that are valid log sections.
 
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::fmt;
 
 use skylark_core::ids::LogPos;
+use skylark_core::prelude::*;
 
 use super::consume_queue::{MAX_QUEUES, UNIT};
 use super::kept::PartId;
@@ -426,7 +425,6 @@ pub fn scan_range(bytes: &[u8], at: LogPos, segment: u64, last: bool) -> RangeSc
 mod tests {
     use super::*;
     use crate::conformance::sample;
-    use alloc::vec;
     use skylark_core::record::FILLER_MAGIC;
 
     const HEADER: Header =

@@ -6,11 +6,10 @@
 //! invalidates the checksum, and recovery then ignores the file and scans the whole log. Recovery also ignores a
 //! version 1 checkpoint, which has no ConsumeQueue digest.
 
-use alloc::vec;
-use alloc::vec::Vec;
 use core::ops::Range;
 
 use skylark_core::ids::LogPos;
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 
 use super::corruption::{self, CorruptRange};

@@ -12,13 +12,12 @@
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
-use alloc::vec;
-use alloc::vec::Vec;
 use core::fmt;
 use core::ops::{Deref, Range};
 
 use skylark_core::ids::LogPos;
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::record::decode::MIN_RECORD_BYTES;
 use skylark_core::record::{FILLER_MAGIC, Record, ScanResult, scan};
 

@@ -9,10 +9,10 @@
 //! the record starts the next one. As in Apache RocketMQ, the condition is `size + 8 > remaining`.
 
 use alloc::collections::VecDeque;
-use alloc::vec::Vec;
 
 use skylark_core::ids::LogPos;
 use skylark_core::planted::{Bug, planted};
+use skylark_core::prelude::*;
 use skylark_core::record::FILLER_MAGIC;
 
 use super::{Capacity, StoreRequest};
@@ -256,7 +256,6 @@ impl CommitLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::vec;
 
     fn put(log: &mut CommitLog, len: usize) -> LogPos {
         log.append(len, |_| Capacity::Ready, |_, out| out.resize(out.len() + len, 7)).expect("append")

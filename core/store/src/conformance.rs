@@ -5,12 +5,10 @@
 
 mod light;
 
-use alloc::string::String;
-use alloc::vec::Vec;
-use alloc::{format, vec};
 use core::net::SocketAddr;
 
 use skylark_core::ids::{LoadId, LogPos};
+use skylark_core::prelude::*;
 use skylark_core::record::{FILLER_MAGIC, NewRecord, Record, properties};
 use skylark_core::time::Unix;
 

@@ -4,9 +4,8 @@
 //! whether or not it is listed, so the list can have a size limit: a range that is left out is detected again on the
 //! next read. The checkpoint persists each range until retention deletes that part of the log.
 
-use alloc::vec::Vec;
-
 use skylark_core::ids::LogPos;
+use skylark_core::prelude::*;
 
 /// Maximum number of corrupt log ranges that the store tracks.
 pub const MAX_RANGES: usize = 128;

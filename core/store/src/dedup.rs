@@ -6,11 +6,10 @@
 //! Entries join their chains only in [`DedupWindow::link`], so a broker that sees no retry only appends to a queue.
 
 use alloc::collections::VecDeque;
-use alloc::vec;
-use alloc::vec::Vec;
 use core::ops::Range;
 
 use skylark_core::ids::LogPos;
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 
 /// Maximum number of sends in the window. They take 28 MiB.

@@ -34,12 +34,11 @@ pub mod timer;
 pub mod trailer;
 pub mod trim;
 
-use alloc::vec::Vec;
-
 pub use skylark_core::backend::{
     CacheMiss, QueueToTrim, StoreCompletion, StoreError, StoreRequest, StoreRequestKind, Table, UnitRun,
 };
 use skylark_core::ids::LogPos;
+use skylark_core::prelude::*;
 use skylark_core::wire::names::is_name_char;
 
 pub use saved_tables::SavedTables;

@@ -1,11 +1,8 @@
 //! An in-memory storage backend, for tests and for a browser broker without persistence. The log is stored as `Chunks`.
 
-use alloc::boxed::Box;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use skylark_core::ids::LogPos;
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::retention::{DiskSpace, DiskUsage};
 
 pub use super::chunks::ChunkSlice;
@@ -244,7 +241,6 @@ impl Store for MemoryStore {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::vec;
 
     #[test]
     fn slice_outlives_segment_deletion() {

@@ -1,10 +1,8 @@
 //! Decodes the table files of a store.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use skylark_core::auth::Users;
 use skylark_core::catalog::HAS_CATALOG;
+use skylark_core::prelude::*;
 use skylark_core::wire::WireError;
 use skylark_core::wire::body::catalog::CatalogFile;
 use skylark_core::wire::body::edge::EdgeList;

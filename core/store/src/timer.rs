@@ -13,12 +13,10 @@
 //!
 //! `broker::deferred::timer` decides what to write and performs recovery.
 
-use alloc::vec;
-use alloc::vec::Vec;
-
 pub use skylark_core::backend::{SLOT, TimerLoad, TimerWrite};
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::record::delay::{PRECISION_MS, slot_of};
 use skylark_core::wire::types::DataVersion;
 

@@ -1,9 +1,9 @@
 //! Finds the minimum offset of a queue after retention has deleted log segments.
 
-use alloc::vec::Vec;
 use core::ops::Range;
 
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::prelude::*;
 
 use super::consume_queue::{CqUnit, UNIT};
 

@@ -7,11 +7,9 @@
 //!
 //! A [`Handover`] uses the same search, but asks every broker of the destination for a copy with the record's origin.
 
-use alloc::format;
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
+use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::record::properties::{self, BRIDGE_AT, UNIQ_KEY};
 use skylark_core::time::{Instant, Unix};

@@ -2,11 +2,9 @@
 //!
 //! The saved form is `ORIGIN:REMOTE:QUEUE[,NUMBER...]:BROKER`. The broker is empty until one is chosen.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::fmt::Write as _;
 
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 
 use crate::position::Position;

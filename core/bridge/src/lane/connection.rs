@@ -3,9 +3,9 @@
 //! Lanes share one connection, except that a token limits the reads on each, and that a large message would delay
 //! everything behind it. A lane that meets one stays on a *bulk* connection until the bridge stops.
 
-use alloc::format;
 use alloc::sync::Arc;
 
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 
 use super::Lane;

@@ -4,10 +4,7 @@
 //! failure, and finally stores a placeholder that says where the message is. A crash between the dead letter and the
 //! lane's marker stores the dead letter twice.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::record::properties::{self, BRIDGE_VIA, LITE_TOPIC, RETRY_TOPIC};
 use skylark_core::record::{MAX_PROPERTIES, Record};
 use skylark_core::wire::codes::Code;

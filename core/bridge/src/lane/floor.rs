@@ -4,8 +4,7 @@
 //!
 //! Invariant: a lane skips to its floor only after it has compared the floor with the source.
 
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::request::{Boundary, Request};
 use skylark_core::wire::response::Response;

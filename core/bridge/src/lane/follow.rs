@@ -3,10 +3,9 @@
 //! The destination is the log that has the lane's entries, whatever its broker is called. The lane follows that log to
 //! a new name, waits for it while it is down, and leaves it only in a [`Handover`].
 
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::placement::{is_absent, lite_broker, recorded_home};
 use skylark_core::wire::body::{QueueData, TopicRoute};

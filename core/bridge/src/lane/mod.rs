@@ -23,13 +23,11 @@ pub mod summary;
 mod throttle;
 mod write;
 
-use alloc::format;
-use alloc::string::{String, ToString};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 pub use choice::Choice;
 pub use read::pull_request;
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::body::bridge::{BridgeState, BridgedTopic};
 use skylark_core::wire::reply::WITHHELD;

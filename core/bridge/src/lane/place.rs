@@ -4,11 +4,9 @@
 //! and an inward lane on every local master. Without a saved choice, the lane first looks for its entries on the
 //! destination's brokers.
 
-use alloc::format;
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
+use skylark_core::prelude::*;
 use skylark_core::record::java_hash;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::bridge::BridgeState;

@@ -6,10 +6,9 @@
 //! Invariant: the lane commits only an offset that it has verified on its current connection to the source. After a
 //! restart, the source may have given that offset to another message.
 
-use alloc::format;
-use alloc::vec::Vec;
 use core::ops::Range;
 
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::Request;

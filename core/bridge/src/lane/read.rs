@@ -7,8 +7,8 @@
 //! Invariant: records reach the writer in offset order, and every offset that the source skips is reported.
 
 use alloc::collections::VecDeque;
-use alloc::vec::Vec;
 
+use skylark_core::prelude::*;
 use skylark_core::record::is_stray;
 use skylark_core::record::properties::{self, LITE_FIRST};
 use skylark_core::time::Instant;

@@ -5,9 +5,7 @@
 //! has passed, along with all earlier records of that queue. A renamed queue has the anchor at the same offset. A
 //! migrated queue has a copy of it, at the same distance from the first copy unless other messages lie between them.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::response::Response;
 

@@ -1,7 +1,6 @@
 //! Describes lanes and their copies to a driver that compares a destination with its source.
 
-use alloc::string::String;
-
+use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::record::properties::{
     self, BRIDGE_AT, KEYS, TAGS, TIMER_DELAY_MS, TIMER_DELAY_SEC, TIMER_DELIVER_MS, UNIQ_KEY,

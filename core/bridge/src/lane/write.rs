@@ -5,11 +5,11 @@
 //! invalid message of a batch, and keeps retries small while the destination is full.
 
 use alloc::collections::VecDeque;
-use alloc::vec::Vec;
 
 use crate::received::Received;
 use crate::sources::Sources;
 use skylark_core::planted::{Bug, planted};
+use skylark_core::prelude::*;
 use skylark_core::record::properties::{LANE, LANE_END, WAIT};
 use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::codes::Code;

@@ -1,7 +1,5 @@
 //! Handles `INSPECT_MESSAGE`: the state of one record. The caller follows the record's retries and dead letters.
 
-use alloc::format;
-
 use crate::clients::filter::{SqlFilter, split_tags};
 use crate::consume::failure::Failure;
 use crate::deferred::transaction::HALF_TOPIC;
@@ -9,6 +7,7 @@ use crate::tables::offsets::in_flight::GroupQueue;
 use crate::tables::offsets::subscriptions::MAX_QUEUES;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::Call;
+use skylark_core::prelude::*;
 use skylark_core::record::delay::{SCHEDULE_TOPIC, TIMER_TOPIC, TimerDeadline, slot_of};
 use skylark_core::record::{Record, properties};
 use skylark_core::time::Instant;

@@ -1,9 +1,7 @@
 //! An operator's remedies for a consumer group: skipping a blocking message, and removing an unused subscription.
 
-use alloc::format;
-use alloc::vec::Vec;
-
 use skylark_core::ids::Call;
+use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::record::failure::Cause;
 use skylark_core::wire::codes::Code;

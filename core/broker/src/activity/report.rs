@@ -1,14 +1,11 @@
 //! Describes consumer groups for `GET_GROUP_ACTIVITY` and for the metrics.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use crate::clients::groups::ConsumerGroup;
 use crate::tables::topics::RETRY;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::Call;
 use skylark_core::ordered::OrdSet;
+use skylark_core::prelude::*;
 use skylark_core::wire::body::activity::{ActivityTable, GroupActivity, QueueHead};
 use skylark_core::wire::names::is_system_group;
 use skylark_core::wire::reply::Reply;

@@ -1,10 +1,9 @@
 //! The in-memory observations behind a group's activity.
 
-use alloc::string::String;
-
 use crate::tables::offsets::in_flight::GroupQueue;
 use skylark_core::ids::QueueOffset;
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Unix};
 
 /// A group's queue, and whether the offset is the next one to fetch instead of the committed one.

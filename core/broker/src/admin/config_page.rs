@@ -2,11 +2,8 @@
 //!
 //! Each page carries the table's version, and a client starts over when the version changes.
 
-use alloc::string::ToString;
-use alloc::vec;
-use alloc::vec::Vec;
-
 use crate::Broker;
+use skylark_core::prelude::*;
 use skylark_core::wire::body::TopicConfigTable;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::{GenericResponse, Reply};

@@ -5,13 +5,9 @@
 //!
 //! Invariant: every forwarded request has a deadline, and the number in flight is limited (SEC-10).
 
-use alloc::borrow::ToOwned;
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-
 use skylark_core::auth::Actions;
 use skylark_core::ids::{Call, ConnId, RequestId};
+use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::connections::{

@@ -1,10 +1,8 @@
 //! Reports consumer offsets and lag to admin tools, and compares or clones offsets between consumer groups.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use skylark_core::ids::Call;
 use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::body::consume_stats::{
     TimeSpan, encode_all_consume_stats, encode_correction_offsets, encode_time_spans,

@@ -11,13 +11,10 @@ pub mod store_times;
 mod subscription_groups;
 pub mod topics;
 
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-
 use skylark_core::config::SETTINGS;
 use skylark_core::ids::Call;
 use skylark_core::ordered::OrdSet;
+use skylark_core::prelude::*;
 use skylark_core::settings;
 use skylark_core::time::{Now, Unix};
 use skylark_core::wire::body::broker_stats::{QueueEntries, QueueEntry, Statistic, StatsItem};

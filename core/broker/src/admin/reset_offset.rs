@@ -5,16 +5,12 @@
 //! client-side reset, the broker sends the offsets to the consumers, which commit them. Both modes look up the target
 //! offset of every queue before applying any.
 
-use alloc::borrow::ToOwned;
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use crate::machine::not_master;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::{Call, ConnId};
 use skylark_core::ordered::OrdMap;
 use skylark_core::output::Output;
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::MessageQueue;
 use skylark_core::wire::body::consume_stats::{encode_queue_offset_list, encode_queue_offsets};

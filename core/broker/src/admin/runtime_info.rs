@@ -2,11 +2,8 @@
 //!
 //! Keys that have no meaningful value in Skylark are omitted; docs/reference/compatibility.md lists them.
 
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-
 use skylark_core::config::FlushMode;
+use skylark_core::prelude::*;
 use skylark_core::record::SCHEDULE_TOPIC;
 use skylark_core::retention::DiskSpace;
 use skylark_core::settings::format_size;

@@ -1,10 +1,9 @@
 //! Gives the responses that cover many queues the store times of messages that are not in memory.
 
-use alloc::vec::Vec;
-
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::{Call, QueueOffset};
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_store::Store;
 use skylark_store::consume_queue::{OffsetRange, TopicKey};
 

@@ -1,12 +1,10 @@
 //! Handles requests that read or change consumer group configuration. `tables::subscription_groups` stores and
 //! validates the configuration.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use skylark_core::ids::Call;
 #[cfg(feature = "grpc")]
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::body::{GroupConfig, consumers};
 use skylark_core::wire::reply::Reply;

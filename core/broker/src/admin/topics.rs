@@ -1,12 +1,9 @@
 //! Handles client and admin requests about topics and queues: topic configuration, topic statistics, and message lookup
 //! by physical offset.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use skylark_core::auth::Actions;
 use skylark_core::ids::{Call, LogPos};
+use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::time::Now;
 use skylark_core::wire::body::{QueueStats, TopicStats};

@@ -3,14 +3,12 @@
 
 pub mod reports;
 
-use alloc::format;
-use alloc::string::String;
-
 use reports::{MAX_BRIDGES, Report, VALID_MS};
 
 use super::history::events::EventKind;
 use super::{Broker, HandlerResult};
 use skylark_core::ids::ConnId;
+use skylark_core::prelude::*;
 use skylark_core::wire::body::bridge::{BridgeState, BridgeStatus, BridgedTopic, Direction, MAX_TOPICS, is_valid_name};
 use skylark_core::wire::body::losses::{Loss, LossCause};
 use skylark_core::wire::codes::Code;

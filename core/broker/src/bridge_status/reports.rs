@@ -1,9 +1,8 @@
 //! The latest report of each bridge. Reports are kept only in memory.
 
-use alloc::string::String;
-
 use skylark_core::ids::ConnId;
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::bridge::{BridgeState, BridgeStatus};
 

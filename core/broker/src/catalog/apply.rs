@@ -2,14 +2,12 @@
 //!
 //! Invariant: a row deletes a topic only if an operator deleted it cluster-wide, after its last message on this broker.
 
-use alloc::format;
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use skylark_core::auth::{AccessControl, Users};
 use skylark_core::catalog::Key;
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::body::catalog::{CatalogFile, Head, Kind, Row, Text};

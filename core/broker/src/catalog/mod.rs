@@ -12,14 +12,13 @@ mod report;
 mod requests;
 mod sync;
 
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use skylark_core::backend::table_writer::{TableVersions, Version};
 use skylark_core::catalog::Key;
 use skylark_core::ids::{Call, ConnId, RequestId};
 use skylark_core::ordered::OrdSet;
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::catalog::{Kind, Report, Row, Stamp};
 use skylark_store::StoreRequest;

@@ -3,13 +3,11 @@
 //! These changes come from automatic creation, from tools that address one broker, and from lockouts without the owner.
 //! They take effect at once, and the report follows whenever the owner can be reached.
 
-use alloc::format;
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use skylark_core::catalog::{Draft, PAGE_BYTES, is_retirement};
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::wire::body::catalog::{ACTIVE, Head, Kind, RETIRED, Report, ReportItem, Row, Text};
 use skylark_core::wire::body::placement::LITE_SINCE;
 use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, is_system_group};

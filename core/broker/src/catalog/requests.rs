@@ -2,10 +2,7 @@
 //!
 //! A cluster-wide change needs the same permissions as the request that makes it on one broker.
 
-use alloc::format;
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use super::apply::{invalid_value, parse_group};
 use crate::machine::{bad_body, not_master};
@@ -14,6 +11,7 @@ use skylark_core::auth::Users;
 use skylark_core::catalog::{Catalog, HAS_CATALOG, MAX_STATUS_WAITERS, PAGE_BYTES, STATUS_WAIT_MS, row_bytes};
 use skylark_core::config::SETTINGS;
 use skylark_core::ids::Call;
+use skylark_core::prelude::*;
 use skylark_core::settings;
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::body::catalog::{CatalogFile, CatalogStatus, Head, Holder, Kind, RETIRED, Row, Text};

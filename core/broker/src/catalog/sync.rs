@@ -3,12 +3,10 @@
 //! Each side gets the rows after its version. If the digests still differ, as after a restore of the owner, both sides send
 //! all their rows. A Raft follower only sends rows, because its own copy changes through the log.
 
-use alloc::format;
-use alloc::string::String;
-
 use skylark_core::catalog::{HAS_CATALOG, WATCH_MS, seal};
 use skylark_core::ids::{ConnId, RequestId};
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::wire::body::catalog::{Head, Kind, Report, SyncRequest, SyncResponse};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Body, CatalogRequest, Request};

@@ -4,15 +4,12 @@
 //! Each expression is compiled once and shared by all pulls and subscriptions that use it. Both the memory for compiled
 //! expressions and the work per message are limited (SEC-8, SEC-10).
 
-use alloc::borrow::ToOwned;
-use alloc::format;
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use crate::sql::Expression;
 use skylark_core::config::BrokerConfig;
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::record::{properties, tag_code};
 use skylark_core::sorted::sort;
 use skylark_core::wire::codes::Code;

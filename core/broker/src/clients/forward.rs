@@ -1,10 +1,7 @@
 //! Passes a request on to a client or a NameServer. `admin::connections` handles the response.
 
-use alloc::borrow::ToOwned;
-use alloc::format;
-use alloc::string::String;
-
 use skylark_core::ids::{Call, ConnId};
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::body::pop::AssignmentQuery;
 use skylark_core::wire::codes::Code;

@@ -1,9 +1,7 @@
 //! Requests that the broker has forwarded to clients or NameServers on a caller's behalf.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use skylark_core::ids::{Call, ConnId, RequestId};
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::pop::AssignmentQuery;
 use skylark_core::wire::reply::SendResponse;

@@ -12,14 +12,11 @@
 //! Unlike in Apache RocketMQ, locks survive a restart. A master saves the holders (see `persist_locks`), and a Raft
 //! group replicates them (see `replication::raft::locks`).
 
-use alloc::borrow::ToOwned;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use skylark_core::backend::table_writer::Version;
 use skylark_core::ids::Call;
 use skylark_core::ordered::OrdMap;
 use skylark_core::planted::{Bug, planted};
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::MessageQueue;
 use skylark_store::consume_queue::TopicKey;

@@ -15,11 +15,10 @@ pub mod subjects;
 pub mod throttle;
 pub mod unserved;
 
-use alloc::vec::Vec;
-
 use skylark_core::auth::Principal;
 use skylark_core::ids::{ConnAddrs, ConnId};
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 
 use claims::QueueClaims;
 use filter::FilterCache;

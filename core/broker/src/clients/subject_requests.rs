@@ -1,12 +1,12 @@
 //! Hides the addresses of token holders, and charges their reads. `machine::subjects` has the rules for their requests.
 
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::net::{Ipv4Addr, SocketAddr};
 
 use skylark_core::auth::{Actions, Subject, is_read_request};
 use skylark_core::config::Quota;
 use skylark_core::ids::ConnId;
+use skylark_core::prelude::*;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::encode;
 use skylark_core::wire::reply::{Refusal, Reply};

@@ -1,12 +1,12 @@
 //! State for the holders of tokens. `clients::subject_requests` has the handlers.
 
-use alloc::string::String;
 use alloc::sync::Arc;
 
 use super::quotas::Quotas;
 use skylark_core::auth::AccessControl;
 use skylark_core::ids::ConnId;
 use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 
 /// The resources that one subject has created in the day that ends at `reset_at`.

@@ -1,8 +1,7 @@
 //! Enforces topic and client quotas on sends and pulls. `clients::quotas` tracks the usage.
 
-use alloc::format;
-
 use skylark_core::ids::ConnId;
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;

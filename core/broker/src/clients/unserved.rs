@@ -1,9 +1,7 @@
 //! Remembers the clients that this broker's front door cannot serve, so that `skylark status` names them.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use crate::Broker;
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_store::Store;
 

@@ -1,8 +1,7 @@
 //! Queues changes and their responses for the next Raft entry, which `replication::raft` proposes.
 
-use alloc::format;
-
 use skylark_core::ids::Call;
+use skylark_core::prelude::*;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_store::Store;

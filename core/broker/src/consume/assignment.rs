@@ -4,10 +4,6 @@
 //! A topic's queues are spread over several brokers, so the broker first requests the route from a NameServer. Pop
 //! consumers can share queues. By default, every pop consumer reads every queue.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use crate::clients::groups::ConsumerGroup;
 #[cfg(feature = "raft")]
 use crate::replication::raft::pending::Row;
@@ -16,6 +12,7 @@ use crate::tables::topics::{READ, RETRY, check_name};
 use crate::{Broker, HandlerResult, bad_body};
 use skylark_core::allocate::average;
 use skylark_core::ids::Call;
+use skylark_core::prelude::*;
 use skylark_core::sorted::sort_by;
 use skylark_core::time::Now;
 use skylark_core::wire::body::pop::{AssignmentQuery, ConsumeMode, RequestMode, encode_assignments};
@@ -138,8 +135,6 @@ fn allocate(
 
 #[cfg(test)]
 mod tests {
-    use alloc::format;
-    use alloc::vec;
 
     use super::*;
 

@@ -1,13 +1,11 @@
 //! Encodes the batch of a pop or a lite pop for the protocol of its consumer.
 
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
 use core::fmt::{Display, Write as _};
 
 use crate::parked::pops::Protocol;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::Call;
+use skylark_core::prelude::*;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::{Delivered, DeliveredMessage, GenericResponse, Reply};
 use skylark_store::Store;

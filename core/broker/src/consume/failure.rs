@@ -1,9 +1,9 @@
 //! The outcome of a message's latest delivery, which its dead letter records.
 
-use alloc::string::String;
 use alloc::sync::Arc;
 
 use skylark_core::ids::ConnId;
+use skylark_core::prelude::*;
 use skylark_core::record::failure::{Cause, bounded};
 use skylark_core::time::Instant;
 

@@ -3,13 +3,13 @@
 //! A leased message has a short invisible time, which the broker extends each time that it ends. The worker need not run
 //! for that, so a blocked event loop keeps its jobs until the lease ends. See docs/internals/workers.md.
 
-use alloc::string::String;
 use alloc::sync::Arc;
 
 use super::failure::{Failure, Lease, Terms};
 use crate::Broker;
 use crate::tables::offsets::in_flight::GroupQueue;
 use skylark_core::ids::ConnId;
+use skylark_core::prelude::*;
 use skylark_core::record::failure::Cause;
 use skylark_core::time::Now;
 use skylark_core::wire::request::Request;

@@ -4,15 +4,13 @@
 //! - A lite topic that has expired reads like one that does not exist, whether or not it has been removed.
 //! - A scan returns a record only if the record's own properties place it at that offset of that queue.
 
-use alloc::format;
-use alloc::vec::Vec;
-
 use super::scan::{PullBatch, ScanLimits};
 use crate::Broker;
 use crate::clients::filter::Filter;
 use crate::tables::topics::Topic;
 use skylark_core::ids::QueueOffset;
 use skylark_core::planted::{Bug, planted};
+use skylark_core::prelude::*;
 use skylark_core::record::{Record, properties};
 use skylark_core::time::Unix;
 use skylark_core::wire::codes::Code;

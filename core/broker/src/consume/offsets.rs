@@ -1,14 +1,12 @@
 //! Offset requests: a queue's minimum and maximum offset, offset lookup by time, and committed consumer offsets.
 
-use alloc::format;
-use alloc::string::String;
-
 use super::restart::PositionCheck;
 use super::source::Source;
 use crate::machine::not_master;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::Call;
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::light::addressed_topic;

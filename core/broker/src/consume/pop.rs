@@ -12,10 +12,7 @@
 //! - In-flight messages are limited per queue and in total. At the limit, requests wait until a message is acknowledged
 //!   or expires (SEC-10).
 
-use alloc::boxed::Box;
-use alloc::string::{String, ToString};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::batch::{PopResponse, pop_reply};
@@ -32,6 +29,7 @@ use crate::tables::topics::RETRY;
 use crate::{Broker, HandlerResult};
 use skylark_core::config::MAX_IN_FLIGHT_PER_QUEUE;
 use skylark_core::ids::ConnId;
+use skylark_core::prelude::*;
 use skylark_core::record::properties::{self, RETRY_TOPIC};
 use skylark_core::record::{self, Record};
 use skylark_core::time::{Now, Unix};

@@ -1,9 +1,5 @@
 //! Validates and dispatches the requests of pop consumers. `consume::pop` runs the pops.
 
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-
 use super::batch::{ORDERLY_REVIVE_QUEUE, pop_reply};
 use super::failure::Terms;
 use super::lease;
@@ -14,6 +10,7 @@ use crate::tables::subscription_groups::check_group_name;
 use crate::tables::topics::READ;
 use crate::{Broker, HandlerResult, bad_body};
 use skylark_core::ids::Call;
+use skylark_core::prelude::*;
 use skylark_core::record::failure::Cause;
 use skylark_core::time::{Now, Unix};
 use skylark_core::wire::body::pop::acks;

@@ -7,10 +7,6 @@
 //! - A slave does not move a consumer group past messages that its master may still have.
 //! - A pull of a light queue creates no consumer group. A pull by [`READER_GROUP`] stores nothing at all.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::restart::PositionCheck;
 use super::scan::{PullBatch, ScanLimits};
 use super::source::Source;
@@ -24,6 +20,7 @@ use crate::tables::topics::{READ, RETRY};
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::{Call, LogPos};
 use skylark_core::planted::{Bug, planted};
+use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::codes::Code;

@@ -1,12 +1,12 @@
 //! Acknowledges or delays one delivered message, whether it came from a queue or from a lite topic.
 
-use alloc::format;
 use alloc::sync::Arc;
 
 use super::failure::Failure;
 use crate::Broker;
 use crate::lite::GroupTopic;
 use crate::tables::offsets::in_flight::GroupQueue;
+use skylark_core::prelude::*;
 use skylark_core::record::failure::Cause;
 use skylark_core::time::{Now, Unix};
 use skylark_core::wire::codes::Code;

@@ -7,7 +7,6 @@
 //! - A push consumer in clustering mode cannot seek. If its group's first pull or periodic commit in a queue is beyond the
 //!   committed offset, the consumer has kept that position.
 
-use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::offsets::Probes;
@@ -15,6 +14,7 @@ use super::source::Source;
 use crate::Broker;
 use skylark_core::ids::LogPos;
 use skylark_core::ordered::OrdSet;
+use skylark_core::prelude::*;
 use skylark_core::time::{Now, Unix};
 use skylark_core::wire::names::READER_GROUP;
 use skylark_core::wire::request::{Boundary, LastRead};

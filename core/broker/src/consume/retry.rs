@@ -7,9 +7,6 @@
 //! | Ordered pop or gRPC, lite group | The end of the invisible time | The same record again |
 
 use alloc::borrow::Cow;
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
 
 use super::failure::Failure;
 use crate::Broker;
@@ -18,6 +15,7 @@ use crate::produce::types::PutError;
 use crate::tables::offsets::in_flight::InFlightMessage;
 use crate::tables::topics::{DLQ, RETRY};
 use skylark_core::ids::ConnId;
+use skylark_core::prelude::*;
 use skylark_core::record::failure::{
     Cause, DLQ_CAUSE, DLQ_CONSUMER, DLQ_ERROR, INTERRUPTIONS, ISOLATE_AFTER, MAX_TEXT, interruptions,
 };

@@ -8,11 +8,6 @@
 //! - Access to a pop retry topic needs permission for its group and its topic, and no producer can write to it (SEC-4).
 //! - The offset that passes a moved retry is saved only after its copy (DEL-1).
 
-use alloc::borrow::ToOwned;
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::retry::dead_letter_plan;
 use crate::Broker;
 use crate::deferred::DeliveryPlan;
@@ -23,6 +18,7 @@ use crate::tables::topics::{DLQ, RETRY};
 use skylark_core::auth::Actions;
 use skylark_core::ids::{Call, ConnId};
 use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::record::properties::{self, ORIGIN_GROUP, RETRY_TOPIC};
 use skylark_core::time::{Instant, Now};

@@ -12,10 +12,8 @@
 //!   produces a duplicate (DEL-2).
 //! - In a Raft group, one entry carries both the copy and the removal.
 
-use alloc::borrow::ToOwned;
-use alloc::string::{String, ToString};
-
 use skylark_core::planted::{Bug, planted};
+use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::record::failure::INTERRUPTIONS;
 use skylark_core::record::properties::{self, FIRST_POP_TIME, ORIGIN_GROUP};

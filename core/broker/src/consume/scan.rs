@@ -5,13 +5,13 @@
 //!   enough for consumers to see it.
 //! - The next offset of a scan skips the entries that the filter rejected.
 
-use alloc::vec::Vec;
 use core::ops::Range;
 
 use crate::Broker;
 use crate::clients::filter::Filter;
 use crate::log::READ_AHEAD_RECORDS;
 use skylark_core::ids::QueueOffset;
+use skylark_core::prelude::*;
 use skylark_core::record;
 use skylark_store::consume_queue::{CqUnit, TopicKey};
 use skylark_store::corruption::CorruptRange;

@@ -7,10 +7,6 @@
 //!   property.
 //! - A send-back cannot expose messages in broker-only topics.
 
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-
 use super::failure::Failure;
 use super::retry::{Added, Original};
 use crate::Broker;
@@ -20,6 +16,7 @@ use crate::tables::topics::{DLQ, RETRY, WRITE};
 use skylark_core::auth::Actions;
 use skylark_core::ids::ConnId;
 use skylark_core::ids::{Call, LogPos};
+use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::record::failure::Cause;
 use skylark_core::record::properties::{self, CRC32, DELAY, ORIGIN_MESSAGE_ID, RETRY_TOPIC, SystemProperties, WAIT};

@@ -1,8 +1,8 @@
 //! Identifies the queue that a request reads.
 
-use alloc::boxed::Box;
-
 use skylark_store::consume_queue::{ConsumeQueues, TopicKey};
+
+use skylark_core::prelude::*;
 
 /// A queue that can be read by offset.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,14 +1,13 @@
 //! Tracks the delivery of delay-level messages. Each level is a queue of [`SCHEDULE_TOPIC`] that is ordered by due
 //! time, so only its head needs checking.
 
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::progress::DeliveryProgress;
 use skylark_core::ids::QueueOffset;
 use skylark_core::ordered::OrdMap;
 use skylark_core::planted::{Bug, planted};
+use skylark_core::prelude::*;
 use skylark_core::record::SCHEDULE_TOPIC;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::names::RETRY_PREFIX;

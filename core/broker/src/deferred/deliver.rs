@@ -11,10 +11,9 @@
 //! - A message whose queue is no longer readable goes to another queue of its topic.
 //! - Unfinished work always resumes, at a deadline, when a storage request completes or when the log is committed.
 
-use alloc::vec::Vec;
-
 use skylark_core::ids::LogPos;
 use skylark_core::planted::{Bug, planted};
+use skylark_core::prelude::*;
 use skylark_core::record::delivery::Delivery;
 use skylark_core::record::properties::{self, REAL_QID, REAL_TOPIC, SystemProperties};
 use skylark_core::record::{NewRecord, Record, SCHEDULE_TOPIC, TIMER_TOPIC, sys_flag};

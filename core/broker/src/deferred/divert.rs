@@ -4,10 +4,8 @@
 //! entry. A timer message is stored in [`TIMER_TOPIC`]. `deferred::transaction` handles half messages, and
 //! `deferred::deliver` delivers messages that are due.
 
-use alloc::format;
-use alloc::string::ToString;
-
 use skylark_core::planted::{Bug, planted};
+use skylark_core::prelude::*;
 use skylark_core::record::delay::TimerDeadline;
 use skylark_core::record::properties::{self, REAL_QID, REAL_TOPIC, SystemProperties};
 use skylark_core::record::{SCHEDULE_TOPIC, TIMER_TOPIC};

@@ -11,7 +11,6 @@ pub mod timer;
 pub mod transaction;
 
 use alloc::borrow::Cow;
-use alloc::vec::Vec;
 use core::ops::Range;
 
 use delay_levels::DelayProgress;
@@ -20,6 +19,7 @@ use timer::TimerWheel;
 use transaction::Transactions;
 
 use skylark_core::ids::LogPos;
+use skylark_core::prelude::*;
 use skylark_core::record::{SCHEDULE_TOPIC, TIMER_TOPIC};
 use skylark_core::time::{Instant, Now};
 use skylark_store::consume_queue::{ConsumeQueues, TopicKey};

@@ -4,10 +4,9 @@
 //! derive the same progress from those records. The progress only grows, so applying a fact again or out of order is
 //! harmless.
 
-use alloc::vec::Vec;
-
 use skylark_core::ids::QueueOffset;
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::record::delivery::Delivery;
 use skylark_core::record::{SCHEDULE_TOPIC, TIMER_TOPIC};
 use skylark_core::time::Unix;

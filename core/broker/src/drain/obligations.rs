@@ -2,14 +2,13 @@
 //!
 //! Invariant: the counts include records that are not visible yet, so a message that changes queues is never missed.
 
-use alloc::vec::Vec;
-
 use crate::Broker;
 use crate::consume::source::Source;
 use crate::tables::group_attributes::bound_topic;
 use crate::tables::topics::{DLQ, RETRY, Topic};
 use skylark_core::ids::QueueOffset;
 use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::prelude::*;
 use skylark_core::wire::body::drain::{DRAIN_GROUP, GroupPosition, Obligation, ObligationKind as Kind};
 use skylark_core::wire::names::{DRAIN_TOPIC, RESEND_LOG, is_system_group};
 use skylark_store::Store;

@@ -1,10 +1,7 @@
 //! Reports and changes the state of a drain.
 
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-
 use skylark_core::ids::Call;
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::body::drain::{
     DRAIN_GROUP, DrainAction, DrainQuery, DrainState, DrainStatus, DrainStep, GroupPosition, LITE_INCOMING, LITE_MOVED,

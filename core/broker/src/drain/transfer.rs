@@ -3,13 +3,10 @@
 //! Invariant: a repeated import stores nothing. A lite message keeps its offset in its lite topic, and any other record
 //! enters a lane with its offset in the source queue.
 
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-
 use skylark_core::auth::Actions;
 use skylark_core::ids::Call;
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::record::delay::TimerDeadline;
 use skylark_core::record::properties::{self as p, SystemProperties};
 use skylark_core::record::{NewRecord, Record, TIMER_TOPIC, sys_flag, tag_code};

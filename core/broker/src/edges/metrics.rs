@@ -1,12 +1,11 @@
 //! The Prometheus metrics of a center's edges. No label contains free text from a report.
 
-use alloc::format;
-use alloc::string::String;
 use core::ops::Bound;
 
 use sha1::{Digest as _, Sha1};
 
 use crate::Broker;
+use skylark_core::prelude::*;
 use skylark_core::wire::body::edge::{Edge, EdgeId};
 use skylark_core::wire::exposition::{MetricDesc, Samples, counter, gauge, label};
 use skylark_store::Store;

@@ -11,9 +11,6 @@
 pub mod contacts;
 mod metrics;
 
-use alloc::format;
-use alloc::vec::Vec;
-
 use contacts::{Contact, Contacts, SILENCE_MS, health_of};
 
 use super::history::events::EventKind;
@@ -21,6 +18,7 @@ use super::machine::not_master;
 use super::{Broker, HandlerResult};
 use skylark_core::auth::Principal;
 use skylark_core::ids::{Call, ConnId};
+use skylark_core::prelude::*;
 use skylark_core::wire::body::bridge::is_valid_name;
 use skylark_core::wire::body::edge::{Edge, EdgeHealth, EdgeId, EdgeReport, MAX_REPORT_BYTES};
 use skylark_core::wire::codes::Code;

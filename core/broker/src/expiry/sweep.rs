@@ -2,9 +2,7 @@
 //!
 //! Invariant: one step does a bounded amount of work, whatever the number of queues.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::time::{Now, Unix};
 use skylark_core::wire::light;
 use skylark_store::Store;

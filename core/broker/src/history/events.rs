@@ -1,8 +1,6 @@
 //! The latest events of a broker. They take at most 250 KB.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 
 /// Maximum number of retained events about topics and consumer groups. The same limit applies separately to the events

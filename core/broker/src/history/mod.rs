@@ -15,9 +15,8 @@ pub mod progress;
 mod report;
 pub mod samples;
 
-use alloc::vec::Vec;
-
 use skylark_core::output::ServerEvent;
+use skylark_core::prelude::*;
 use skylark_core::time::{Now, Unix};
 use skylark_core::wire::names::is_system_group;
 use skylark_store::Store;

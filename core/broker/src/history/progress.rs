@@ -2,12 +2,11 @@
 //!
 //! The state has one entry per committed offset, so `maxOffsets` limits it.
 
-use alloc::boxed::Box;
-use alloc::string::String;
 use alloc::sync::Arc;
 
 use super::samples::TopList;
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 
 /// A consumer group's share of a sample.
 #[derive(Clone, Debug)]

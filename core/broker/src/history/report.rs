@@ -1,12 +1,10 @@
 //! Encodes the response to `GET_BROKER_HISTORY`: the samples and events, and the current topics, bridges and replicas.
 
-use alloc::string::ToString;
-use alloc::vec::Vec;
-
 use super::samples::{INTERVAL_MS, Sample};
 use crate::Broker;
 use crate::replication::status::{ReplicaStatus, ReplicationStatus};
 use skylark_core::config::Role;
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 use skylark_core::wire::json::{self, Object};
 use skylark_store::Store;

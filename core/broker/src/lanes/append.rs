@@ -1,8 +1,5 @@
 //! Checks the condition of a conditional send, and appends markers.
 
-use alloc::format;
-use alloc::string::String;
-
 use super::renewal::Marker;
 use crate::Broker;
 use crate::log::AppendResult;
@@ -10,6 +7,7 @@ use crate::metrics::counters::MessageKind;
 use crate::produce::types::{Destination, PutError, illegal};
 use skylark_core::ids::{Call, ConnId, QueueOffset};
 use skylark_core::planted::{Bug, planted};
+use skylark_core::prelude::*;
 use skylark_core::record::NewRecord;
 use skylark_core::record::properties::{self, BRIDGE_AT, LANE, LANE_END, SystemProperties, UNIQ_KEY};
 use skylark_core::time::Now;

@@ -1,8 +1,6 @@
 //! Opens lanes: identifies a lane, enforces the limits, fences the previous writer, and responds once the lane's entries
 //! are durable.
 
-use alloc::format;
-
 use super::read::{MAX_LOADS, too_many_loads};
 use super::writers::{PendingOpen, Writer};
 use crate::log::{AppendResult, Watermark};
@@ -12,6 +10,7 @@ use skylark_core::auth::Principal;
 use skylark_core::ids::{Call, ConnId};
 use skylark_core::machine::Admission;
 use skylark_core::planted::{Bug, planted};
+use skylark_core::prelude::*;
 use skylark_core::time::{Now, Unix};
 use skylark_core::wire::body::lane::{LaneEntry, LaneState};
 use skylark_core::wire::codes::Code;

@@ -3,13 +3,10 @@
 //! An entry stays readable until retention deletes its segment. The deletion of its topic and the topic's
 //! `reserve.time` do not affect it, because a lane records what was stored, not what can still be consumed.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use crate::machine::not_master;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::{Call, QueueOffset};
+use skylark_core::prelude::*;
 use skylark_core::record::properties::{self, BRIDGE_AT, LANE_ENTRY, UNIQ_KEY};
 use skylark_core::record::{Record, offset_id};
 use skylark_core::wire::body::lane::{LaneEntry, encode_entries};

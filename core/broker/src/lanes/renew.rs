@@ -7,12 +7,12 @@
 //! Markers cannot keep causing markers: a lane is renewed only if that frees more log than the markers take, or at a
 //! rate that time bounds.
 
-use alloc::vec::Vec;
 use core::ops::Bound;
 
 use super::renewal::Marker;
 use crate::Broker;
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_store::light::lanes::{LaneId, LaneKind};
 use skylark_store::{CacheMiss, Store};

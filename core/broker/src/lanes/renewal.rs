@@ -1,10 +1,10 @@
 //! The progress of the background work on lanes.
 
 use alloc::collections::VecDeque;
-use alloc::string::String;
 use core::ops::Bound;
 
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_store::CacheMiss;
 use skylark_store::light::lanes::LaneId;

@@ -1,9 +1,8 @@
 //! Tracks which connection has each lane open.
 
-use alloc::boxed::Box;
-
 use skylark_core::ids::{ConnId, QueueOffset};
 use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::prelude::*;
 use skylark_store::light::lanes::{LaneId, LaneSet};
 
 /// The connection that has a lane open.

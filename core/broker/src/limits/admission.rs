@@ -2,10 +2,8 @@
 //!
 //! A send that does not fit waits while retention deletes segments. It is refused if a claim prevents the deletion.
 
-use alloc::format;
-use alloc::string::String;
-
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::record::TIMER_TOPIC;
 use skylark_core::wire::body::drain::DrainState;
 use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, HOLD_ATTRIBUTE};

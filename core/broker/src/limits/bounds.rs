@@ -1,9 +1,8 @@
 //! Applies a topic's `reserve.time` to reads. Messages that are older stay in the log, but the queue's minimum offset
 //! moves past them. It does not move past a held message.
 
-use alloc::vec::Vec;
-
 use skylark_core::ids::{Call, QueueOffset};
+use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::losses::LossCause;

@@ -1,9 +1,8 @@
 //! Decides which claims pause a bridge when space is short: holds, and unread messages of the bridge's own topics. For
 //! all other claims, the bridge is an ordinary producer.
 
-use alloc::vec;
-
 use skylark_core::ids::LogPos;
+use skylark_core::prelude::*;
 use skylark_core::wire::body::bridge::{BridgedTopic, Direction};
 use skylark_store::Store;
 

@@ -1,12 +1,10 @@
 //! Determines which messages are held, from the holds and their groups' committed offsets. A queue without a committed
 //! offset is held from its first message.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use skylark_core::config::Hold;
 use skylark_core::ids::QueueOffset;
 use skylark_core::planted::{Bug, planted};
+use skylark_core::prelude::*;
 use skylark_core::record::{Record, properties};
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::light::LiteTopic;

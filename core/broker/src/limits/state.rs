@@ -1,9 +1,8 @@
 //! The results of the last retention run, on which the admission of sends depends.
 
-use alloc::string::String;
-
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 
 use crate::consume::source::Source;
 

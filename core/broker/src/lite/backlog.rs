@@ -4,13 +4,10 @@
 //! subscribes to it, or the group is a wildcard group. The offset starts at the first message. The saved offsets
 //! therefore list a group's backlog, and every replica can report its lag.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use skylark_core::config::limit_reached;
 use skylark_core::ids::{Call, QueueOffset};
 use skylark_core::ordered::OrdSet;
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_core::wire::body::consume_stats::encode_queue_offsets;
 use skylark_core::wire::body::losses::{Loss, LossCause};

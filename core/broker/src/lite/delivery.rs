@@ -1,7 +1,6 @@
 //! Serves the gRPC consumers of lite groups.
 
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use super::held_pops::LitePop;
 use super::leases::GroupTopic;
@@ -13,6 +12,7 @@ use crate::consume::failure::Failure;
 use crate::parked::pops::Protocol;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::{Call, ConnId};
+use skylark_core::prelude::*;
 use skylark_core::time::{Now, Unix};
 use skylark_core::wire::body::lite::{SubscriptionAction, SubscriptionChange};
 use skylark_core::wire::reply::Refusal;

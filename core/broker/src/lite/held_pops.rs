@@ -1,6 +1,5 @@
 //! Suspended pop requests of lite groups.
 
-use alloc::string::String;
 use core::net::IpAddr;
 
 use super::members::MemberId;
@@ -9,6 +8,7 @@ use crate::parked::reads::Read;
 use crate::tables::offsets::light::Name;
 use skylark_core::auth::Principal;
 use skylark_core::ids::Call;
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 
 /// A validated pop request.

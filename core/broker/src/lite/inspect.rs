@@ -1,12 +1,10 @@
 //! Handles the requests with which admin tools inspect lite topics, lite groups and their clients.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::cmp::Reverse;
 
 use skylark_core::auth::Actions;
 use skylark_core::ids::Call;
+use skylark_core::prelude::*;
 use skylark_core::wire::body::lite::{
     BrokerLiteInfo, ListedLiteTopic, LiteClientInfo, LiteGroupInfo, LiteLag, LiteOffsets, LitePosition, LiteTopicInfo,
     LiteTopicPage, ParentInfo, Subscriber,

@@ -7,7 +7,6 @@
 //! one bad message does not take the rest of its batch to the dead-letter topic.
 
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use super::collections::Index;
 use super::members::MemberId;
@@ -15,6 +14,7 @@ use crate::consume::failure::Failure;
 use crate::tables::offsets::light::Name;
 use skylark_core::ids::{ConnId, QueueOffset};
 use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Unix};
 
 /// A lite topic as one group reads it: the names of the group and of the light queue.

@@ -7,15 +7,13 @@
 //!
 //! A wildcard group has no subscriptions. Its clients share one queue of candidates.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::collections::{Fifo, Index};
 use crate::tables::group_attributes::{LiteSettings, Model};
 use crate::tables::offsets::light::Name;
 use skylark_core::auth::Principal;
 use skylark_core::ids::ConnId;
 use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now, Unix};
 
 /// Identifies a client for as long as the broker knows it. Never reused.

@@ -3,11 +3,7 @@
 //!
 //! A lite group has no retry topic. A message that is not acknowledged in time is delivered again from its lite topic.
 
-use alloc::boxed::Box;
-use alloc::format;
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use super::held_pops::{LitePop, Recipient};
 use super::leases::{GroupTopic, Lease, Unacked};
@@ -30,6 +26,7 @@ use crate::{Broker, HandlerResult};
 use skylark_core::auth::Actions;
 use skylark_core::config::limit_reached;
 use skylark_core::ids::Call;
+use skylark_core::prelude::*;
 use skylark_core::record::failure::Cause;
 use skylark_core::record::{Record, properties};
 use skylark_core::time::{Now, Unix};

@@ -2,10 +2,7 @@
 //!
 //! Each change in a request is applied completely or not at all.
 
-use alloc::boxed::Box;
 use alloc::collections::VecDeque;
-use alloc::format;
-use alloc::vec::Vec;
 use core::net::IpAddr;
 
 use super::held_pops::Recipient;
@@ -19,6 +16,7 @@ use crate::{Broker, HandlerResult, bad_body};
 use skylark_core::auth::{Actions, Principal};
 use skylark_core::ids::{Call, ConnId, QueueOffset};
 use skylark_core::ordered::OrdSet;
+use skylark_core::prelude::*;
 use skylark_core::time::{Now, Unix};
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::body::lite::{StartOffset, SubscriptionAction, SubscriptionChange, subscription_changes};

@@ -6,12 +6,11 @@ use super::{Log, Watermark};
 use skylark_core::config::BrokerConfig;
 use skylark_core::ids::LogPos;
 use skylark_core::output::ServerEvent;
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now, earliest};
 use skylark_store::checkpoint::Checkpoint;
 use skylark_store::corruption::{self, CorruptRange};
 use skylark_store::{Capacity, Store, StoreRequest, Table};
-
-use alloc::vec::Vec;
 
 /// Delay before a failed ConsumeQueue or checkpoint write is retried, in ms.
 const RETRY_MS: u64 = 1000;

@@ -3,10 +3,9 @@
 //! The store maintains the index. The broker passes it the keys of recently appended messages, and the store reads all
 //! other keys from the log. Queries by key are handled in `admin::query`.
 
-use alloc::vec::Vec;
-
 use super::Log;
 use skylark_core::ids::LogPos;
+use skylark_core::prelude::*;
 use skylark_core::record::NewRecord;
 use skylark_core::record::properties::SystemProperties;
 use skylark_core::time::Instant;

@@ -1,10 +1,10 @@
 //! The log's interface to the [kept records](skylark_store::kept): their writes, and the reads of lite topics.
 
-use alloc::vec::Vec;
 use core::mem;
 
 use super::Log;
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 use skylark_store::consume_queue::CqUnit;
 use skylark_store::corruption::CorruptRange;

@@ -29,8 +29,6 @@ mod topic_sizes;
 mod watermarks;
 
 use alloc::collections::VecDeque;
-use alloc::string::String;
-use alloc::vec::Vec;
 
 use cap::Cap;
 use flush::FlushState;
@@ -52,6 +50,7 @@ use skylark_core::config::{BrokerConfig, FlushMode};
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::output::ServerEvent;
 use skylark_core::planted::{Bug, planted};
+use skylark_core::prelude::*;
 use skylark_core::record::NewRecord;
 use skylark_core::record::delivery::Delivery;
 use skylark_core::record::properties::SystemProperties;

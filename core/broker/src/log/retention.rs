@@ -10,13 +10,12 @@
 //!   rebuilt afterward. A store over its quota cannot wait for that, and saves the entries after the deletion.
 //! - A queue's minimum offset advances only after the store has reported the new minimum for a completed deletion.
 
-use alloc::vec::Vec;
-
 use super::Log;
 use super::quota;
 use skylark_core::config::{BrokerConfig, WhenLogFull};
 use skylark_core::ids::{LoadId, LogPos, QueueOffset};
 use skylark_core::output::ServerEvent;
+use skylark_core::prelude::*;
 use skylark_core::retention::{DiskSpace, DiskUsage, Reason, RetentionDecision, RetentionInput};
 use skylark_core::time::{Instant, Now};
 use skylark_store::consume_queue::TopicKey;

@@ -1,10 +1,8 @@
 //! Tests of the log without a broker: when messages become durable and visible, when sends are acknowledged,
 //! preallocation and replication.
 
-use alloc::vec;
-use alloc::vec::Vec;
-
 use super::*;
+use skylark_core::prelude::*;
 use skylark_store::ReadResult;
 use skylark_store::checkpoint::Checkpoint;
 use skylark_store::conformance::sample;

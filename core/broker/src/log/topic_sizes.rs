@@ -8,12 +8,12 @@
 //! only if metrics or a quota need the counts.
 
 use alloc::collections::VecDeque;
-use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::Log;
 use skylark_core::config::BrokerConfig;
 use skylark_core::ids::{LoadId, LogPos, QueueOffset};
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_store::consume_queue::{ConsumeQueues, CqUnit, PAGE, TopicKey, UNIT};
 use skylark_store::kept::Part;

@@ -2,9 +2,9 @@
 //! producer ack until the required watermarks have passed its message.
 
 use alloc::collections::VecDeque;
-use alloc::vec::Vec;
 
 use skylark_core::ids::LogPos;
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_store::Store;
 

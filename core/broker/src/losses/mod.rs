@@ -5,13 +5,12 @@
 
 pub mod list;
 
-use alloc::format;
-use alloc::vec::Vec;
 use core::ops::Range;
 
 use skylark_core::config::Role;
 use skylark_core::ids::{Call, LogPos, QueueOffset};
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::losses::{Loss, LossCause, LossTable};
 use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, is_system_group};

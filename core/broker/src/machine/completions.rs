@@ -1,10 +1,9 @@
 //! Passes the results of storage reads, and the responses of other servers and clients, to the modules that wait for them.
 
-use alloc::vec::Vec;
-
 use skylark_core::ids::{ConnId, LoadId, RequestId};
 use skylark_core::machine::LinkState;
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;

@@ -10,10 +10,7 @@
 mod completions;
 pub mod subjects;
 
-use alloc::boxed::Box;
 use alloc::collections::VecDeque;
-use alloc::format;
-use alloc::string::String;
 use alloc::sync::Arc;
 
 use skylark_core::auth::{AccessControl, Principal};
@@ -23,6 +20,7 @@ use skylark_core::config::{BrokerConfig, Role};
 use skylark_core::ids::{Call, ConnAddrs, ConnId, LinkId, LogPos, RequestId};
 use skylark_core::machine::{Admission, Machine, Never};
 use skylark_core::output::Output;
+use skylark_core::prelude::*;
 use skylark_core::record::failure::Cause;
 use skylark_core::record::unique_key::UniqueKeys;
 use skylark_core::record::{TIMER_TOPIC, properties};

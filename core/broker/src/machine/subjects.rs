@@ -6,12 +6,12 @@
 //! - A message that token holders send or can read has no sender's address.
 //! - Quotas count per subject, across all its connections. A compressed body counts with its expanded size.
 
-use alloc::format;
 use alloc::sync::Arc;
 
 use skylark_core::auth::{Principal, Subject, is_read_request};
 use skylark_core::ids::{Call, ConnId};
 use skylark_core::machine::Admission;
+use skylark_core::prelude::*;
 use skylark_core::record::compression::{CompressionError, decompress};
 use skylark_core::record::{batch, properties, sys_flag};
 use skylark_core::time::Now;

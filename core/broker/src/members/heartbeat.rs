@@ -4,12 +4,11 @@
 //! Invariant: refusing one group in a heartbeat does not affect the client's other groups.
 
 use alloc::borrow::Cow;
-use alloc::format;
-use alloc::vec::Vec;
 
 use skylark_core::auth::Principal;
 use skylark_core::ids::{Call, ConnId};
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::body::ConsumerIds;
 use skylark_core::wire::codes::Code;

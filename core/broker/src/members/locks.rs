@@ -1,13 +1,10 @@
 //! Handles queue lock and unlock requests (codes 41 and 42) from orderly consumers. `clients::locks` holds the lock
 //! table.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use skylark_core::config::limit_reached;
 use skylark_core::ids::{Call, ConnId};
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::body::{LockRequest, MessageQueue, consumers};
 use skylark_core::wire::codes::Code;

@@ -6,12 +6,11 @@
 //! A slave or Raft node saves only the fact that its table is incomplete. If its store is later started as a master,
 //! that master grants no lock during the grace period.
 
-use alloc::vec::Vec;
-
 use skylark_core::backend::table_writer::Version;
 use skylark_core::ids::Call;
 use skylark_core::ordered::OrdMap;
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::wire::body::locks::{LockHolder, LockTable};
 use skylark_core::wire::body::{MessageQueue, consumers};
 use skylark_core::wire::reply::Reply;

@@ -4,14 +4,13 @@
 //! oldest sample. The statistic names are Apache's.
 
 use alloc::collections::VecDeque;
-use alloc::string::String;
-use alloc::vec::Vec;
 
 use super::latency::LatencyHistogram;
 use super::outcomes::Outcomes;
 use crate::tables::topics::DLQ;
 use skylark_core::ids::Call;
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::record::properties::SystemProperties;
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_core::wire::codes::Code;

@@ -2,9 +2,7 @@
 //!
 //! Latencies are rounded up to two significant digits, so that a small number of buckets covers any range of values.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
+use skylark_core::prelude::*;
 
 /// Label and exclusive upper bound, in ms, of each latency range in Apache's `putMessageDistributeTime` statistic.
 const RANGES: [(&str, u64); 13] = [

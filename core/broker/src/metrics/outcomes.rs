@@ -1,10 +1,9 @@
 //! Counts each consumer group's deliveries and failed deliveries, and keeps its latest errors.
 
 use alloc::collections::VecDeque;
-use alloc::string::String;
-use alloc::vec::Vec;
 
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::wire::body::activity::{DeliveryError, GroupActivity};
 
 /// Maximum number of groups, and of errors in all groups (SEC-10).

@@ -5,10 +5,6 @@
 //! only briefly, and then renders the text outside the lock. Unlike in Apache RocketMQ, the half message count has no
 //! topic label. The drivers add process metrics.
 
-use alloc::borrow::ToOwned;
-use alloc::format;
-use alloc::string::{String, ToString};
-
 use super::counters::{Buckets, CREATE_LATENCIES, Histogram, LATENCIES, MessageKind, SIZES, TopicEvent};
 use crate::Broker;
 use crate::clients::groups::Member;
@@ -16,6 +12,7 @@ use crate::log::Watermark;
 use crate::tables::topics::{DLQ, RETRY};
 use skylark_core::config::BrokerConfig;
 use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::prelude::*;
 use skylark_core::retention::DiskSpace;
 use skylark_core::time::Now;
 use skylark_core::wire::body::edge::EdgeId;

@@ -1,9 +1,8 @@
 //! Loads data from storage after a cache miss, and resumes the requests that waited for it.
 
-use alloc::boxed::Box;
-
 use skylark_core::ids::{Call, QueueOffset};
 use skylark_core::output::Output;
+use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::time::Now;
 use skylark_store::consume_queue::{CqUnit, TopicKey};

@@ -1,12 +1,11 @@
 //! Tracks the storage reads that serve cache misses, and the requests that wait for those reads.
 
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::fmt;
 
 use skylark_core::ids::LogPos;
 use skylark_core::ids::{Call, LoadId};
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_store::{CacheMiss, StoreRequest};
 

@@ -6,9 +6,6 @@ pub mod pops;
 pub mod pulls;
 pub mod reads;
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use loads::Loads;
 use pops::HeldPop;
 use pulls::HeldPull;
@@ -16,6 +13,7 @@ use reads::ParkedReads;
 
 use super::consume::source::Source;
 use skylark_core::ordered::OrdSet;
+use skylark_core::prelude::*;
 use skylark_store::CacheMiss;
 
 /// All suspended requests. `F` is the callback that resumes a request once its data has been read from storage.

@@ -3,12 +3,10 @@
 //! A new message wakes one pop per consumer group: the oldest pop that matches the message. It also wakes the group's
 //! notification requests that arrived before that pop.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::reads::{ParkedReads, Read};
 use crate::clients::filter::Filter;
 use skylark_core::ids::Call;
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_store::consume_queue::TopicKey;
 

@@ -1,12 +1,10 @@
 //! Long polling for pulls: suspends a pull at the end of its queue until a message arrives.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::reads::{ParkedReads, Read};
 use crate::clients::filter::Filter;
 use crate::consume::source::Source;
 use skylark_core::ids::Call;
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 
 /// Maximum time in milliseconds that a pull stays suspended after its filter rejects a new message. The response then

@@ -3,11 +3,11 @@
 //! Invariant: every parked read has a deadline, and is removed exactly once: when a message arrives, when the deadline
 //! passes, or when its consumer leaves.
 
-use alloc::vec::Vec;
 use core::fmt::Debug;
 
 use skylark_core::ids::{Call, ConnId};
 use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 
 /// A request that can wait for a message.

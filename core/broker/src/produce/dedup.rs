@@ -5,8 +5,6 @@
 //! - A send is a duplicate only if the log has an intact record for each of its messages. In doubt, it is stored.
 //! - The response to a duplicate waits for the same watermarks as the response to a new message.
 
-use alloc::vec::Vec;
-
 use sha1::{Digest as _, Sha1};
 use twox_hash::XxHash64;
 
@@ -17,6 +15,7 @@ use crate::log::{AppendResult, Watermark};
 use crate::tables::topics::RETRY;
 use skylark_core::ids::{Call, ConnId, LogPos};
 use skylark_core::output::Output;
+use skylark_core::prelude::*;
 use skylark_core::record::batch::{self, BatchEntry};
 use skylark_core::record::properties::{
     self, LITE_TOPIC, REAL_QID, REAL_TOPIC, SystemProperties, TIMER_OUT_MS, UNIQ_KEY,

@@ -8,14 +8,12 @@
 //! - A record in a retry, dead-letter or holding topic is in no light queue other than a lane.
 
 use alloc::borrow::Cow;
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::fmt::Write as _;
 
 use skylark_core::ids::QueueOffset;
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::record::properties::{
     self, ASSIGN, LITE_FIRST, LITE_TOPIC, MULTI_DISPATCH, MULTI_QUEUE_OFFSET, SEPARATOR, SystemProperties,
 };

@@ -3,10 +3,9 @@
 //! An admin tool first pauses keyed sends with the attribute [`KEYS_MOVING`], and finally sets it to the new queues. Until
 //! every producer has refreshed its route, the broker then accepts a keyed send only if it provably uses those queues.
 
-use alloc::format;
-
 use crate::Broker;
 use crate::tables::topics::Topic;
+use skylark_core::prelude::*;
 use skylark_core::record::properties::{self, SHARDING_KEY, SystemProperties};
 use skylark_core::record::{batch, java_hash};
 use skylark_core::time::Unix;

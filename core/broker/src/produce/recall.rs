@@ -4,15 +4,12 @@
 //! A producer recalls a message with the handle from its send response. The broker appends a cancellation message,
 //! which `deferred::timer` processes.
 
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-
 use super::dedup::recall_fingerprint;
 use super::types::PutError;
 use crate::{Broker, not_supported};
 use skylark_core::ids::Call;
 use skylark_core::machine::Admission;
+use skylark_core::prelude::*;
 use skylark_core::record::properties::{
     self, MSG_REGION, PGROUP, SystemProperties, TAGS, TIMER_DEL_UNIQKEY, TIMER_DELIVER_MS, UNIQ_KEY,
 };

@@ -3,14 +3,12 @@
 //! The broker pushes a consumer's reply to the client that sent the request. It also stores the reply in the cluster's
 //! reply topic, without waiting for the write to complete.
 
-use alloc::format;
-use alloc::string::ToString;
-
 use super::light::without_light;
 use super::types::PutError;
 use crate::Broker;
 use skylark_core::ids::Call;
 use skylark_core::machine::Admission;
+use skylark_core::prelude::*;
 use skylark_core::record::properties::{self, PUSH_REPLY_TIME, REPLY_TO_CLIENT, SUBJECT, SystemProperties};
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;

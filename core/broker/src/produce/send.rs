@@ -9,16 +9,14 @@
 //! - The broker acknowledges a send only after its whole record is as durable as the flush and replication settings
 //!   require (DUR-3).
 
-use alloc::borrow::{Cow, ToOwned};
-use alloc::boxed::Box;
-use alloc::format;
-use alloc::vec::Vec;
+use alloc::borrow::Cow;
 use core::net::SocketAddr;
 
 use skylark_core::config::FlushMode;
 use skylark_core::ids::Call;
 use skylark_core::machine::Admission;
 use skylark_core::planted::{Bug, planted};
+use skylark_core::prelude::*;
 use skylark_core::record::properties::{
     self, REAL_QID, REAL_TOPIC, RESERVED, SystemProperties, TRANSACTION_ID, UNIQ_KEY,
 };

@@ -1,10 +1,7 @@
 //! The destination, result and error types of a put, which appends a message to the log.
 
-use alloc::boxed::Box;
-use alloc::format;
-use alloc::string::String;
-
 use crate::log::{AppendError, AppendResult};
+use skylark_core::prelude::*;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::types::TopicConfig;

@@ -3,10 +3,8 @@
 
 mod tag_scan;
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use skylark_core::ids::{Call, LogPos};
+use skylark_core::prelude::*;
 use skylark_core::record::{Record, properties};
 use skylark_core::time::Unix;
 use skylark_core::wire::codes::Code;

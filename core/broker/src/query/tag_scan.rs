@@ -3,10 +3,10 @@
 //! Apache's broker adds each message's tag to the key index. Skylark reads the tag hashes in the ConsumeQueues instead,
 //! which costs sends nothing and also covers the messages of earlier releases.
 
-use alloc::vec::Vec;
 use core::ops::Range;
 
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::prelude::*;
 use skylark_core::record::tag_code;
 use skylark_core::time::Unix;
 use skylark_core::wire::request::Boundary;

@@ -6,12 +6,11 @@
 pub mod register;
 
 use alloc::collections::VecDeque;
-use alloc::string::String;
-use alloc::vec::Vec;
 
 use skylark_core::backend::table_writer::TableVersions;
 use skylark_core::ids::{Call, ConnId, RequestId};
 use skylark_core::machine::LinkState;
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 
 /// Initial and maximum reconnect backoff, in ms. The maximum is below a NameServer's `warm_up_ms`.

@@ -4,13 +4,10 @@
 //! incremental one whenever topics change. The links are independent, so an unreachable NameServer does not delay the
 //! others.
 
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-
 use skylark_core::ids::{Call, ConnAddrs, ConnId, LinkId};
 use skylark_core::machine::LinkState;
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::topic_attributes::set_lite_since;
 use skylark_core::wire::body::KeyValues;

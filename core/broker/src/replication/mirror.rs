@@ -2,11 +2,11 @@
 //!
 //! Invariant: a replica moves the start of its log only up to a position for which it has the source's parts.
 
-use alloc::vec::Vec;
 use core::mem;
 
 use crate::log::Log;
 use skylark_core::ids::LogPos;
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_store::Store;
 use skylark_store::kept::transfer::{MAX_CHUNK, Transfer};

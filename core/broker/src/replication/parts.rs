@@ -1,8 +1,7 @@
 //! Transfers the parts of kept records between replicas, over a slave's request connection or between Raft peers.
 
-use alloc::vec::Vec;
-
 use skylark_core::ids::{Call, LogPos};
+use skylark_core::prelude::*;
 use skylark_core::retention::Reason;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::{Refusal, Reply};

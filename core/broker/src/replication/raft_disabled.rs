@@ -1,12 +1,11 @@
 //! No-op stubs of the broker's Raft handlers, for builds without the `raft` feature. The implementations are in
 //! `replication::raft`.
 
-use alloc::vec::Vec;
-
 use crate::log::PlannedDeletion;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::{Call, ConnId, LinkId, LogPos};
 use skylark_core::machine::Admission;
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::broker_stats::SlaveStatus;
 use skylark_core::wire::body::raft_health::RaftHealth;

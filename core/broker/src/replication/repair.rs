@@ -4,11 +4,10 @@
 //! record is repaired, or until it is clear that no replica can supply it. A slave requests the record from its
 //! master. A Raft node tries its peers one after another.
 
-use alloc::vec::Vec;
-
 use skylark_core::ids::LogPos;
 #[cfg(feature = "raft")]
 use skylark_core::machine::LinkState;
+use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::time::Now;
 use skylark_store::Store;

@@ -1,8 +1,6 @@
 //! A broker's view of its replicas, in one form for Raft groups and for master-slave replication.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 
 #[derive(Debug)]

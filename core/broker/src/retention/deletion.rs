@@ -1,7 +1,5 @@
 //! Takes each deletion that the log proposes through the stages of [`Stage`], and reports the messages that it costs.
 
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::fmt::Write as _;
 use core::mem;
 use core::ops::Range;
@@ -9,6 +7,7 @@ use core::ops::Range;
 use skylark_core::ids::LogPos;
 use skylark_core::ordered::OrdMap;
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::retention::Reason;
 use skylark_core::time::Now;
 use skylark_core::wire::body::losses::{Loss, LossCause};

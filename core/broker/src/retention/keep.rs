@@ -1,7 +1,5 @@
 //! Copies the surviving records of the due segments into parts. It follows their queues, so it reads no other records.
 
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::mem;
 
 use super::Run;
@@ -11,6 +9,7 @@ use crate::consume::source::Source;
 use crate::log::READ_AHEAD_RECORDS;
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::time::{Instant, Now};
 use skylark_store::consume_queue::CqUnit;

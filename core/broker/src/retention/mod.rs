@@ -32,13 +32,10 @@ mod scan;
 mod shares;
 mod space;
 
-use alloc::boxed::Box;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use skylark_core::backend::table_writer::TableVersions;
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::retention::Reason;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::losses::Loss;

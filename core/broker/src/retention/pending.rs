@@ -6,10 +6,8 @@
 //!
 //! Invariant: the messages of a queue are carried in order, so each copy states that all earlier ones are finished.
 
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-
 use skylark_core::ids::QueueOffset;
+use skylark_core::prelude::*;
 use skylark_core::record::delay::TimerDeadline;
 use skylark_core::record::properties::{self, REAL_TOPIC, TIMER_DEL_UNIQKEY, TIMER_OUT_MS, TIMER_ROLL_TIMES};
 use skylark_core::record::{Record, SCHEDULE_TOPIC, TIMER_TOPIC};

@@ -3,11 +3,9 @@
 //! A topic keeps what its retention or a hold claims. Once any topic has a retention, the others claim their records for
 //! `fileReservedTime`. If space is short, the unclaimed records go first, and then the oldest ones of the largest topics.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::retention::Reason;
 use skylark_core::topic_attributes::TopicPolicy;
 use skylark_store::Store;

@@ -1,10 +1,9 @@
 //! Reports a topic's size, its oldest message and the retention that `plan` applies to it, for `GET_TOPIC_STORAGE`.
 
-use alloc::string::String;
-
 use crate::tables::topics::Topic;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::{Call, QueueOffset};
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::drain::MOVED_QUEUE;
 use skylark_core::wire::body::storage::{

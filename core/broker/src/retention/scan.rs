@@ -2,12 +2,10 @@
 //!
 //! Invariant: one step does a bounded amount of work and has at most one load in flight.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use skylark_core::config::WhenLogFull;
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::record::{Record, properties};
 use skylark_core::retention::Reason;
 use skylark_core::time::{Now, Unix};

@@ -1,11 +1,10 @@
 //! Decides from the sizes of the topics which of their claimed records fit. `plan` collects the inputs.
 
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::ops::Range;
 
 use skylark_core::ids::LogPos;
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::retention::Reason;
 use skylark_core::wire::names::RESEND_LOG;
 use skylark_store::kept::Kept;

@@ -11,10 +11,9 @@
 
 mod parse;
 
-use alloc::boxed::Box;
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::cmp::Ordering;
+
+use skylark_core::prelude::*;
 
 /// Maximum nesting depth of parentheses, unary operators and chained comparisons.
 pub const MAX_DEPTH: usize = 64;

@@ -5,12 +5,10 @@
 //! Text after a complete expression is an error. Apache's parser ignores such text, so it reads `a LIKE 'x%'` as just
 //! `a`, and the consumer silently receives the wrong messages.
 
-use alloc::boxed::Box;
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::cmp::Ordering;
 
 use super::{CompareOp, Expr, MAX_DEPTH, ParseError, StringOp, compare};
+use skylark_core::prelude::*;
 
 /// Parses a boolean expression.
 pub(super) fn expression(text: &str) -> Result<Expr, ParseError> {

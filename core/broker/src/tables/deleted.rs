@@ -11,12 +11,11 @@
 //! The file has the format of `consumerOffset.json`, with an empty group name. Queue id -1 holds the end position of
 //! the log at the time of deletion.
 
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::ops::Range;
 
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::OffsetTable;
 use skylark_core::wire::body::tables::GroupOffsets;

@@ -2,9 +2,8 @@
 //!
 //! The state is in the attributes of [`DRAIN_TOPIC`], so it is saved and replicated with the topic table.
 
-use alloc::format;
-
 use skylark_core::ids::QueueOffset;
+use skylark_core::prelude::*;
 use skylark_core::wire::body::drain::{DrainState, LITE_INCOMING, LITE_MOVED, MOVED_QUEUE};
 use skylark_core::wire::body::placement::LITE_SINCE;
 use skylark_core::wire::light::LiteTopic;

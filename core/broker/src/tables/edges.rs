@@ -1,9 +1,7 @@
 //! The last report of each edge. `broker::edges` maintains the table, and decides when to save it.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::wire::body::edge::{Edge, EdgeId, EdgeList, EdgeReport};
 use skylark_core::wire::json;
 

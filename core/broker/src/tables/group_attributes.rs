@@ -1,12 +1,9 @@
 //! The attributes of a consumer group, which configure it as a lite group, give it a hold, or relax priorities.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::topics::check_name;
 use skylark_core::config::Hold;
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::light::{self, is_valid_lite_name};

@@ -1,11 +1,8 @@
 //! Looks up topics, groups and holds.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use skylark_core::catalog::HAS_CATALOG;
 use skylark_core::config::Hold;
+use skylark_core::prelude::*;
 use skylark_core::wire::body::MessageQueue;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;

@@ -16,10 +16,10 @@ pub mod subscription_groups;
 pub mod topics;
 
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use skylark_core::auth::AccessControl;
 use skylark_core::catalog::{Catalog, HAS_CATALOG};
+use skylark_core::prelude::*;
 use skylark_core::wire::body::catalog::{CatalogFile, Holder, Kind, Row};
 
 use deleted::DeletedTopics;

@@ -2,10 +2,9 @@
 //!
 //! The whole table follows at an interval, after a deletion, at shutdown, and once the small file has cost as much.
 
-use alloc::vec::Vec;
-
 use super::topics::Topics;
 use skylark_core::backend::table_writer::TableWriter;
+use skylark_core::prelude::*;
 use skylark_core::wire::body::TopicConfigTable;
 use skylark_store::Table;
 

@@ -1,9 +1,7 @@
 //! The request mode, pull or pop, that an operator has set for a consumer group and topic. It applies to clients that
 //! use server-side queue assignment.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::wire::body::MAX_ENTRIES;
 use skylark_core::wire::body::pop::{ConsumeMode, ModeTable};
 use skylark_core::wire::codes::Code;

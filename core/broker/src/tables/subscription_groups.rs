@@ -3,10 +3,6 @@
 //! A group is created on first use, unless `autoCreateSubscriptionGroup` is off. Each change increments the table
 //! version. `broker::clients` tracks the connected members.
 
-use alloc::borrow::ToOwned;
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::ops::Bound;
 
 use super::change_set::ChangeSet;
@@ -14,6 +10,7 @@ use super::group_attributes::{self, bound_topic, hold_of};
 use super::topics::{MAX_GROUP_TOPIC, RETRY, check_characters};
 use skylark_core::config::{BrokerConfig, Hold, Role, limit_reached};
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::{GroupConfig, GroupTable, MAX_ENTRIES};
 use skylark_core::wire::codes::Code;

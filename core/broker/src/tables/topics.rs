@@ -3,14 +3,12 @@
 //! Each change increments the table's version. The broker acknowledges a change after it has saved that version to disk
 //! and registered it with the NameServers.
 
-use alloc::borrow::ToOwned;
-use alloc::format;
-use alloc::string::String;
 use core::ops::Bound;
 
 use super::change_set::ChangeSet;
 use skylark_core::config::{BrokerConfig, limit_reached};
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 use skylark_core::topic_attributes::{TopicPolicy, apply_changes};
 use skylark_core::wire::body::TopicConfigTable;

@@ -1,13 +1,12 @@
 //! Tests of the reports that make bridges visible.
 
-use alloc::format;
-
 use serde_json::Value;
 
 use super::metrics::{assert_lines, scrape};
 use super::*;
 use crate::bridge_status::reports::MAX_BRIDGES;
 use skylark_core::config::Hold;
+use skylark_core::prelude::*;
 use skylark_core::wire::body::bridge::{BridgeState, BridgeStatus, BridgedTopic, Direction};
 use skylark_core::wire::request::{Admin, Body, BridgeRequest, Group};
 

@@ -33,11 +33,6 @@ mod tokens;
 mod topic_rules;
 mod visitors;
 
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec;
-use alloc::vec::Vec;
-
 use super::log::Watermark;
 use super::tables::topics;
 use super::*;
@@ -48,6 +43,7 @@ use skylark_core::ids::{Call, ConnAddrs, ConnId, LoadId};
 use skylark_core::machine::{Admission, Machine};
 use skylark_core::ordered::OrdMap;
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::record::properties;
 use skylark_core::testing::{self, message, pull, with_frame};
 use skylark_core::time::{Instant, Now, Unix};

@@ -1,10 +1,8 @@
 //! Deletes a topic together with its pop retry topics. `tables::deleted` records the deletions.
 
-use alloc::format;
-use alloc::string::String;
-
 use skylark_core::ids::{Call, LogPos};
 use skylark_core::ordered::OrdSet;
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;

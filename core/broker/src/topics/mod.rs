@@ -2,12 +2,9 @@
 
 mod delete;
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use skylark_core::ordered::OrdMap;
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::record::raft_marker::RAFT_TOPIC;
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;

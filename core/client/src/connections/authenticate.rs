@@ -1,11 +1,10 @@
 //! The authentication state of each connection. The `tokens` module decides which token to present, and when.
 
-use alloc::boxed::Box;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use skylark_core::ids::{ConnId, RequestId};
 use skylark_core::output::Output;
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::sign;

@@ -12,17 +12,14 @@ mod authenticate;
 mod raw;
 mod tunnel;
 
-use alloc::boxed::Box;
 use alloc::collections::VecDeque;
-use alloc::format;
-use alloc::string::{String, ToString};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use skylark_core::ids::{ConnId, LinkId, RequestId};
 use skylark_core::machine::NoSlice;
 use skylark_core::ordered::OrdMap;
 use skylark_core::output::Output;
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::encode;
 use skylark_core::wire::request::Request;

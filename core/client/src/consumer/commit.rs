@@ -3,9 +3,7 @@
 //! [`AckWindow`] determines the offset to commit. Periodic commits are one-way requests, so the client cannot tell
 //! whether they arrived. It therefore repeats them after a connection is lost.
 
-use alloc::string::ToString;
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::request::{QueueRef, Request};
 

@@ -5,8 +5,8 @@
 //! with an error in place of the body. The decompressed size is limited (SEC-9).
 
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
+use skylark_core::prelude::*;
 use skylark_core::record::compression::{self, CompressionError};
 use skylark_core::record::{Record, RecordError, batch, properties, sys_flag};
 use skylark_core::wire::light::is_light;

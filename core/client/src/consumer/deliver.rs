@@ -3,8 +3,7 @@
 //! Compressed bodies can be a thousand times larger than their response. The client therefore decodes a response only
 //! up to the queue's prefetch limit, and keeps the remaining records until acks free enough space.
 
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 
 use super::process_queue::{DeliveryState, PopOutcome, Unacked};

@@ -6,8 +6,8 @@
 //! - An isolated job starts only after its broker has confirmed the isolation.
 
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
+use skylark_core::prelude::*;
 use skylark_core::record::failure::ISOLATE_AFTER;
 use skylark_core::time::{Instant, Now};
 

@@ -9,9 +9,7 @@
 //! [`HANDOVER_TIMEOUT_MS`], because a duplicate harms it less than an unbounded delay. A closing consumer has a
 //! timeout of its own, and repeats its claim until then.
 
-use alloc::string::ToString;
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::request::{Claim, QueueRef, Request};
 

@@ -2,10 +2,7 @@
 //!
 //! A failed request is reported at once. A periodic check finds the queues that stall without an error.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;
 

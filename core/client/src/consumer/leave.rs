@@ -1,9 +1,7 @@
 //! Unsubscribing: a consumer waits for its nacks to reach the broker, commits its offsets, releases its queues and leaves
 //! its group.
 
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::request::Request;
 

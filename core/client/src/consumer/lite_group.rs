@@ -6,10 +6,7 @@
 //! Invariant: the application has at most one unsettled message of a lite topic, and gets the next one only after an
 //! ack. After any other outcome, the following messages return to the broker, which delivers them again in order.
 
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::sorted;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::lite::{SubscriptionAction, SubscriptionChange, SubscriptionChanges};

@@ -31,11 +31,10 @@ pub mod start;
 pub mod subscribe;
 mod warnings;
 
-use alloc::string::{String, ToString};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::names::READER_GROUP;
 use skylark_core::wire::types::{ConsumerData, Subscription};

@@ -5,9 +5,7 @@
 //! moves the message to the dead-letter queue once they are exhausted. Locks expire on the broker after a minute, so the client
 //! renews them periodically.
 
-use alloc::string::ToString;
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::body::{self, LockRequest};
 use skylark_core::wire::request::{Body, Group, Request};

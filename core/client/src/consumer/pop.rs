@@ -5,11 +5,9 @@
 //! one queue with the ID [`ANY_QUEUE`]. `pop_outcome` keeps the messages invisible until they are acked or nacked.
 //! `dispatch` passes them to the application. A lite group pops in the same way, with the additions in `lite_group`.
 
-use alloc::format;
-use alloc::string::ToString;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
+use skylark_core::prelude::*;
 use skylark_core::record::{Record, RecordError, properties};
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;

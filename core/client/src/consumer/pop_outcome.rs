@@ -3,11 +3,9 @@
 //! A renewal can replace the message's receipt handle, so an outcome waits for a renewal that is in flight. A renewal or
 //! an outcome that fails is repeated until the invisible time ends, which covers a broker restart or an election.
 
-use alloc::format;
-use alloc::string::{String, ToString};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
+use skylark_core::prelude::*;
 use skylark_core::record::failure::Cause;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::pop::{BatchAck, encode_acks};

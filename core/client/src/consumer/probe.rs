@@ -3,9 +3,7 @@
 //! A slow download can delay a probe too. A periodic probe that times out therefore only refreshes the route, and the
 //! connection closes once the route names another node.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::request::{QueueRef, Request};
 

@@ -1,11 +1,10 @@
 //! The state of one assigned queue: its unacknowledged messages, its lock and its retry policy.
 
 use alloc::collections::VecDeque;
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use skylark_core::ids::RequestId;
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::request::LastRead;
 

@@ -7,11 +7,7 @@
 //! it knows the route, because the members of a new group soon commit their start offsets, which look like progress.
 //! If another member is faster, this client delivers older messages than `from` requests, and skips none.
 
-use alloc::boxed::Box;
-use alloc::format;
-use alloc::string::ToString;
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{QueueRef, Request};

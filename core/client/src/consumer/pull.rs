@@ -7,9 +7,7 @@
 //! when the group's membership changes, and when the queue is released. If a response cannot be decoded, the pull is
 //! retried, so no message is silently skipped (DEL-1).
 
-use alloc::format;
-use alloc::string::ToString;
-
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{PullMessage, Request, pull_flag};

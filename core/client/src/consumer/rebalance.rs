@@ -3,11 +3,9 @@
 //! A member requests the group's member list from a broker when it joins, when the membership or a route changes, and
 //! every 20 s. All members compute the allocation from the same sorted lists, so they agree without coordination.
 
-use alloc::format;
-use alloc::string::{String, ToString};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::ConsumerIds;
 use skylark_core::wire::codes::Code;

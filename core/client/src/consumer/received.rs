@@ -5,14 +5,13 @@
 //! memory is bounded, because pulls stop at a fixed distance from the oldest unacked message, and because a message that
 //! waits for a local redelivery is copied out of its batch.
 
-use alloc::string::{String, ToString};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::fmt;
 use core::net::SocketAddr;
 use core::ops::{Deref, Range};
 
 use skylark_core::ids::LogPos;
+use skylark_core::prelude::*;
 use skylark_core::record::{self, properties};
 use skylark_core::time::Unix;
 

@@ -5,10 +5,7 @@
 //! unreachable or does not support send-back, the client redelivers the message locally after the same delay. The
 //! committed offset does not pass the message in the meantime, so it is never lost (DEL-1).
 
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::record::failure::Cause;
 use skylark_core::record::properties;
 use skylark_core::time::Now;

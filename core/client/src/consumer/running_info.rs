@@ -2,11 +2,8 @@
 //!
 //! The format is that of the Java client, which uses each queue object as a map key.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use skylark_core::machine::NoSlice;
+use skylark_core::prelude::*;
 use skylark_core::wire::json;
 use skylark_core::wire::reply::Reply;
 

@@ -1,9 +1,7 @@
 //! Determines the offset at which a consumer starts reading an assigned queue: a seek target, the group's committed
 //! offset, or else the position that the option `from` names.
 
-use alloc::format;
-use alloc::string::ToString;
-
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Boundary, QueueRef, Request};

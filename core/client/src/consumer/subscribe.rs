@@ -1,11 +1,9 @@
 //! Validates a consumer's options and starts the consumer.
 
-use alloc::format;
-use alloc::string::ToString;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::light::LiteTopic;
 use skylark_core::wire::names::READER_GROUP;

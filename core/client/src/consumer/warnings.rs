@@ -1,10 +1,8 @@
 //! Tells the application, once per consumer and kind, about settings that take effect other than as written.
 
-use alloc::format;
-use alloc::string::String;
-
 use super::pop::MAX_UNACKED;
 use crate::{Allocation, Client, ConsumerId, Event, GroupId};
+use skylark_core::prelude::*;
 
 #[derive(Clone, Copy)]
 pub(super) enum Warning {

@@ -1,11 +1,8 @@
 //! Handles the outcome of a send attempt: retries the send, or reports its result.
 
-use alloc::boxed::Box;
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::mem;
 
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Dedup;

@@ -6,12 +6,9 @@
 //! Invariant: an append is written to its connection before [`Client::lane_step`] returns, or never. An append that
 //! waited could be stored after the outbox had reopened and read the lane.
 
-use alloc::boxed::Box;
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::fmt::Write as _;
 
+use skylark_core::prelude::*;
 use skylark_core::record::properties::{LANE, LANE_END};
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;

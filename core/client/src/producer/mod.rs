@@ -16,15 +16,12 @@ mod order;
 pub mod select_queue;
 pub mod send_result;
 
-use alloc::boxed::Box;
-use alloc::format;
-use alloc::string::{String, ToString};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr};
 
 use skylark_core::ids::RequestId;
 use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::prelude::*;
 use skylark_core::record::properties::LITE_TOPIC;
 use skylark_core::record::unique_key::UniqueKeys;
 use skylark_core::record::{batch, java_hash, sys_flag};

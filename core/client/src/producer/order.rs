@@ -8,9 +8,7 @@
 //! - Behind a send that a rate quota has delayed, sends go one at a time, because the quota could admit a later one first.
 //! - A send is not retried once a later one may have been stored without it.
 
-use alloc::format;
-use alloc::string::String;
-
+use skylark_core::prelude::*;
 use skylark_core::record::{java_hash, properties};
 use skylark_core::time::Instant;
 

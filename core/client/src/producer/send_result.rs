@@ -1,10 +1,8 @@
 //! Converts a broker's send response into send results.
 
-use alloc::format;
-use alloc::string::{String, ToString};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
+use skylark_core::prelude::*;
 use skylark_core::wire::response::Response;
 
 use crate::error::{ClientError, ErrorKind};

@@ -4,11 +4,10 @@
 //! After every step, no committed offset may have passed an unacked message (DEL-4). After the faults are healed, every
 //! message must be delivered and the committed offsets must reach the end of every queue (DEL-1).
 
-use alloc::vec;
-
 use proptest::prelude::*;
 
 use super::*;
+use skylark_core::prelude::*;
 
 #[derive(Clone, Debug)]
 enum Step {

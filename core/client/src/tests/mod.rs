@@ -20,14 +20,11 @@ mod slow_links;
 mod tokens;
 mod unreachable;
 
-use alloc::borrow::ToOwned;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use skylark_core::ids::LogPos;
+use skylark_core::prelude::*;
 use skylark_core::record::NewRecord;
 use skylark_core::testing::{self, START, topic_config as config, with_frame};
 use skylark_core::time::Unix;

@@ -1,7 +1,6 @@
 //! Token authentication. A token of the fake cluster is `subject.expiry`, with the expiry in ms on the servers' clock.
 
-use alloc::boxed::Box;
-
+use skylark_core::prelude::*;
 use skylark_core::wire::names::READER_GROUP;
 
 use super::*;

@@ -3,10 +3,7 @@
 //! Push consumers repeat a failed call every second until it succeeds or gets `INVALID_RECEIPT_HANDLE`. Every failure
 //! that a handle causes therefore has that code.
 
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::record::failure::Cause;
 use skylark_core::wire::codes::Code as Remoting;
 use skylark_core::wire::light::is_valid_lite_name;

@@ -4,8 +4,7 @@
 //! the client's receives, so it does not use or change the session's state. The broker identifies the subscriber by
 //! its group, client id and principal.
 
-use alloc::vec::Vec;
-
+use skylark_core::prelude::*;
 use skylark_core::wire::body::lite::{StartOffset, SubscriptionAction, SubscriptionChange, SubscriptionChanges};
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{Body, Lite, Request};

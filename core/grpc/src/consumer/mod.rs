@@ -7,11 +7,10 @@ mod response;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use alloc::string::String;
-
 use bytes::Bytes;
 pub use response::Received;
 use skylark_broker::view::GroupView;
+use skylark_core::prelude::*;
 use skylark_core::wire::receipt_handle::Handle;
 
 use crate::proto::{

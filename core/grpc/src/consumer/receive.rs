@@ -1,9 +1,8 @@
 //! ReceiveMessage. The request alone determines the delivery, so the call works without settings or a heartbeat.
 
-use alloc::format;
-
 use bytes::Bytes;
 use skylark_broker::view::LiteModel;
+use skylark_core::prelude::*;
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{Delivery, Pop, QueueRef, Request};
 

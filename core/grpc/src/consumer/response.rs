@@ -3,12 +3,10 @@
 //! Messages are converted as the driver asks for them, so a slow reader holds log slices instead of copies.
 
 use alloc::collections::BTreeMap;
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
 
 use bytes::Bytes;
 use prost::Message as _;
+use skylark_core::prelude::*;
 use skylark_core::record::failure::Cause;
 use skylark_core::record::{Record, sys_flag};
 use skylark_core::time::Unix;

@@ -1,13 +1,12 @@
 //! Tests of the consumer calls against an in-memory broker.
 
 use alloc::collections::BTreeMap;
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use bytes::Bytes;
 use prost::Message as _;
 use skylark_core::auth::{AccessControl, AuthConfig, Principal, Users};
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::request::{Auth, Body, Group, Request, SendMessage};

@@ -1,11 +1,10 @@
 //! Validates a producer's message and converts it into the form that the broker stores.
 
 use alloc::collections::BTreeMap;
-use alloc::format;
-use alloc::string::{String, ToString as _};
 
 use bytes::Bytes;
 use skylark_broker::view::Limits;
+use skylark_core::prelude::*;
 use skylark_core::record::compression::{self, CompressionError};
 use skylark_core::record::{java_hash, properties};
 use skylark_core::time::Unix;

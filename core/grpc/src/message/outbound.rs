@@ -1,11 +1,10 @@
 //! Converts a stored record into the message that a consumer or a transaction checker receives.
 
 use alloc::collections::BTreeMap;
-use alloc::format;
-use alloc::string::{String, ToString as _};
 
 use bytes::Bytes;
 use md5::{Digest as _, Md5};
+use skylark_core::prelude::*;
 use skylark_core::record::compression::{self, CompressionError};
 use skylark_core::record::delay::TimerDeadline;
 use skylark_core::record::{Record, offset_id, properties, sys_flag};

@@ -1,7 +1,6 @@
 //! RecallMessage: cancels a delayed message. The handles are those of the remoting protocol.
 
-use alloc::string::String;
-
+use skylark_core::prelude::*;
 use skylark_core::wire::id::from_base64;
 use skylark_core::wire::request::{ProducerRequest, Request};
 

@@ -3,13 +3,11 @@
 //! An empty message or key takes two bytes on the wire and many more in memory, so decoding a whole request of several
 //! megabytes before checking its limits could allocate gigabytes (SEC-10).
 
-use alloc::format;
-use alloc::vec::Vec;
-
 use bytes::Bytes;
 use prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
 use prost::{Message as _, decode_length_delimiter};
 use skylark_broker::view::Limits;
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 
 use crate::message::Draft;

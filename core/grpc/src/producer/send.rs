@@ -3,12 +3,9 @@
 //! All messages of a request are validated before the first is stored. They are then stored in order, and the first
 //! failure stops the rest, so a retry cannot reorder a message group.
 
-use alloc::format;
-use alloc::string::{String, ToString as _};
-use alloc::vec::Vec;
-
 use bytes::Bytes;
 use skylark_broker::view::{TopicType, TopicView};
+use skylark_core::prelude::*;
 use skylark_core::record::batch::{self, BatchEntry};
 use skylark_core::record::sys_flag;
 use skylark_core::wire::reply::{Positions, Reply, SendResponse};

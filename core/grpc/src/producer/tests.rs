@@ -1,12 +1,10 @@
 //! Tests of the producer calls against a real broker.
 
-use alloc::string::{String, ToString as _};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
-use alloc::{format, vec};
 
 use skylark_core::auth::{AccessControl, AuthConfig, Users};
 use skylark_core::config::{BrokerConfig, FlushMode, Role};
+use skylark_core::prelude::*;
 use skylark_core::wire::body::placement::decode_route;
 use skylark_core::wire::body::{QueueData, TopicRoute};
 use skylark_store::StoreRequest;

@@ -1,14 +1,13 @@
 //! The data types that requests and responses share.
 
 use alloc::collections::BTreeMap;
-use alloc::string::String;
-use alloc::vec::Vec;
 
 use bytes::Bytes;
 
 use super::enums::{
     AddressScheme, ClientType, Code, DigestType, Encoding, FilterType, Language, MessageType, Permission, Policy,
 };
+use skylark_core::prelude::*;
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct Timestamp {

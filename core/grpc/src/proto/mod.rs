@@ -6,13 +6,11 @@ mod definition;
 mod enums;
 mod service;
 
-use alloc::format;
-use alloc::string::String;
-
 use bytes::Bytes;
 pub use definition::*;
 pub use enums::*;
 pub use service::*;
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 
 use crate::GrpcError;

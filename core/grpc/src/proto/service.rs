@@ -1,13 +1,11 @@
 //! The requests and responses of each method, and the Telemetry commands.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::definition::{
     Assignment, Duration, Endpoints, FilterExpression, Message, MessageQueue, OffsetOption, Resource, Settings, Status,
     Timestamp,
 };
 use super::enums::{ClientType, LiteSubscriptionAction, TransactionResolution, TransactionSource};
+use skylark_core::prelude::*;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct QueryRouteRequest {

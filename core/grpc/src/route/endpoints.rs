@@ -3,10 +3,9 @@
 //! A route normally names the master alone, and the client finds its successor at the next route refresh. The Go and
 //! Node.js clients cannot leave an address that has stopped responding, so they get endpoints that outlive the master.
 
-use alloc::format;
-use alloc::vec::Vec;
 use core::net::IpAddr;
 
+use skylark_core::prelude::*;
 use skylark_core::wire::body::ClusterInfo;
 
 use crate::placement::{Shard, master_of};

@@ -6,10 +6,8 @@ mod endpoints;
 #[cfg(test)]
 mod tests;
 
-use alloc::format;
-use alloc::vec::Vec;
-
 use skylark_broker::view::TopicType;
+use skylark_core::prelude::*;
 use skylark_core::wire::body::ClusterInfo;
 use skylark_core::wire::body::placement::{READ, WRITE};
 use skylark_core::wire::request::{ProducerRequest, Request};

@@ -1,9 +1,7 @@
 //! Tests routes and assignments against lists of brokers.
 
-use alloc::string::String;
-use alloc::vec;
-
 use skylark_broker::view::TopicView;
+use skylark_core::prelude::*;
 use skylark_core::wire::body::{BrokerData, QueueData, TopicRoute};
 
 use super::endpoints::{Failover, parse_endpoints};

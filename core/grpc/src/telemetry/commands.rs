@@ -3,12 +3,9 @@
 //! A command's nonce is the id of the broker's request, so no table of pending commands is needed. The broker enforces
 //! the timeout, and ignores a response that matches no request to this session.
 
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-
 use bytes::Bytes;
 use skylark_core::ids::{Call, ConnId};
+use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::wire::codes::Code as Remoting;
 use skylark_core::wire::frame::Frames;

@@ -8,13 +8,12 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
-use alloc::vec::Vec;
-
 use bytes::Bytes;
 pub use commands::on_broker_request;
 
 use crate::proto::{self, Command, Language, TelemetryCommand};
 use crate::{Code, GrpcCode, GrpcError, Host, Status, frame, session};
+use skylark_core::prelude::*;
 
 /// Handles one message from the client. Returns the framed commands to write, or the error that ends the stream.
 pub async fn on_command(host: &impl Host, message: Bytes) -> Result<Vec<Bytes>, GrpcError> {

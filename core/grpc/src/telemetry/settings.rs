@@ -2,9 +2,6 @@
 //!
 //! The response repeats everything else unchanged. The C++ client, for example, takes its namespace from it.
 
-use alloc::format;
-use alloc::vec::Vec;
-
 use prost::Message as _;
 use skylark_broker::view::{GroupView, RetryPolicy as GroupPolicy};
 
@@ -16,6 +13,7 @@ use crate::proto::{
 };
 use crate::session::{self, Consumer, Filter, MAX_SUBSCRIPTION_BYTES, MAX_TOPICS};
 use crate::{Code, Host, Status, validate};
+use skylark_core::prelude::*;
 
 /// The lite subscription quota of a group that is not bound to a parent topic yet.
 const DEFAULT_LITE_QUOTA: usize = 2000;

@@ -1,13 +1,12 @@
 //! Tests of settings, registration and Telemetry commands against an in-memory broker.
 
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::pin::pin;
 
 use prost::Message as _;
 use skylark_core::auth::{AccessControl, AuthConfig, Users};
 use skylark_core::config::BrokerConfig;
+use skylark_core::prelude::*;
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{Admin, Request};
 

@@ -2,10 +2,8 @@
 //!
 //! A value that the broker does not know is absent.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::object::{named_value, objects};
+use crate::prelude::*;
 
 objects! {
     ActivityTable {

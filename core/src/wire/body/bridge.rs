@@ -1,9 +1,7 @@
 //! The status of a bridge: the body of `REPORT_BRIDGE`, and part of the response to `GET_BROKER_HISTORY`.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::object::{Value, named_value, objects};
+use crate::prelude::*;
 use crate::wire::WireError;
 use crate::wire::json::{Object, Reader};
 
@@ -133,7 +131,6 @@ fn read_text(r: &mut Reader<'_>) -> Result<String, WireError> {
 
 #[cfg(test)]
 mod tests {
-    use alloc::{format, vec};
 
     use super::*;
 

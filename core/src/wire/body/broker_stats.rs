@@ -1,10 +1,8 @@
 //! Responses to admin requests for broker statistics, ConsumeQueue entries, replication status and timer metrics
 //! (request codes 315, 321, 907 and 61).
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::object::{codecs, encode_object, members, write_nonempty};
+use crate::prelude::*;
 use crate::wire::json;
 use crate::wire::types::{DataVersion, Subscription};
 

@@ -1,11 +1,10 @@
 //! The rows of a cluster's catalog, and the bodies and the file that contain them. `crate::catalog` has the rules.
 
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::fmt;
 
 use super::object::{Value, named_value, objects};
+use crate::prelude::*;
 use crate::wire::WireError;
 use crate::wire::json::{self, Reader};
 use crate::wire::types::TopicConfig;

@@ -2,11 +2,10 @@
 //! 221, 223 and 328).
 
 use alloc::borrow::Cow;
-use alloc::string::String;
-use alloc::vec::Vec;
 
 use super::object::encode_object;
 use super::try_push;
+use crate::prelude::*;
 use crate::wire::WireError;
 use crate::wire::json::{self, Reader};
 use crate::wire::types::Subscription;

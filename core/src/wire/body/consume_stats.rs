@@ -1,11 +1,9 @@
 //! Bodies for consumer offsets and lag: the responses to request codes 208, 222, 303, 308 and 317, and the body of
 //! request 220.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::object::{Value, codecs, encode_object, members, objects};
 use super::{MessageQueue, read_member};
+use crate::prelude::*;
 use crate::wire::WireError;
 use crate::wire::json;
 

@@ -1,10 +1,8 @@
 //! Bodies for consumer groups: configuration lists, queue locks, subscriptions and read permissions.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::object::{Value, encode_object, objects};
 use super::{GroupConfig, MessageQueue, read_member};
+use crate::prelude::*;
 use crate::wire::WireError;
 use crate::wire::types::Subscription;
 

@@ -1,9 +1,7 @@
 //! The bodies of the requests with which `skylark drain` empties a broker. See docs/internals/drain.md.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::object::{named_value, objects};
+use crate::prelude::*;
 
 /// The consumer group whose offsets mark the records that a drain has moved.
 pub const DRAIN_GROUP: &str = "CID_RMQ_SYS_DRAIN";

@@ -1,10 +1,8 @@
 //! A center's view of its edges: the body of `REPORT_EDGE`, the response to `LIST_EDGES`, and `edges.json`.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::bridge::{BridgeState, BridgeStatus, BridgedTopic, MAX_TEXT, read_error, read_topics, write_count};
 use super::object::{named_value, objects, write_nonempty};
+use crate::prelude::*;
 
 /// Maximum size of an encoded [`EdgeReport`] in bytes.
 pub const MAX_REPORT_BYTES: usize = 2048;

@@ -3,11 +3,9 @@
 //! The decoder ignores `codeSet`, because Go and Java hash tags differently. The broker computes the codes from
 //! `tagsSet`.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::object::{Value, members, read_object};
 use super::try_push;
+use crate::prelude::*;
 use crate::wire::WireError;
 use crate::wire::json::{self, Object, Reader};
 use crate::wire::types::{ConsumerData, Heartbeat, Subscription};

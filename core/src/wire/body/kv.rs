@@ -1,11 +1,9 @@
 //! Key-value bodies: a table of strings, and a NameServer's `kvConfig.json`, which has one table per namespace.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::object::{encode_object, objects};
 use super::read_member;
 use crate::ordered::OrdMap;
+use crate::prelude::*;
 use crate::wire::WireError;
 
 objects! {

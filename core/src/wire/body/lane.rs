@@ -1,10 +1,8 @@
 //! The responses to [`Lane`](crate::wire::request::Lane) requests.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::object::{Value, encode_object, objects, read_object, write_nonempty};
 use super::read_member;
+use crate::prelude::*;
 use crate::wire::WireError;
 use crate::wire::json::{self, Reader};
 

@@ -1,11 +1,9 @@
 //! Bodies for lite topics: subscription changes (request 200071), and the responses to requests 200074 to 200078 and
 //! 190006. Times are in Unix milliseconds.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::object::{Value, named_value, objects};
 use crate::ordered::OrdMap;
+use crate::prelude::*;
 use crate::wire::WireError;
 use crate::wire::json::Reader;
 
@@ -236,7 +234,6 @@ pub fn subscription_changes(bytes: &[u8]) -> Result<Vec<SubscriptionChange>, Wir
 
 #[cfg(test)]
 mod tests {
-    use alloc::{format, vec};
 
     use super::*;
 

@@ -1,9 +1,7 @@
 //! The format of `queueLocks.json`, in which a master saves the holders of its queue locks.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::object::{Value, objects};
+use crate::prelude::*;
 use crate::wire::WireError;
 use crate::wire::json::{self, Reader};
 

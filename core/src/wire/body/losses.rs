@@ -1,10 +1,9 @@
 //! Lost messages: the format of `losses.json`, and part of the response to `GET_BROKER_HISTORY`.
 
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::fmt;
 
 use super::object::objects;
+use crate::prelude::*;
 
 objects! {
     LossTable {

@@ -38,13 +38,11 @@ pub mod storage;
 pub mod tables;
 pub mod topics;
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use self::object::{codecs, encode_object, members, objects};
 use super::WireError;
 use super::json::Reader;
 use super::types::DataVersion;
+use crate::prelude::*;
 pub use connections::GroupMembers;
 pub use consume_stats::{ConsumeOffset, ConsumeStats, queue_offsets};
 pub use consumers::{LockRequest, locked_queues, topic_groups};

@@ -9,11 +9,9 @@
 //!
 //! With `"key" | "alias"`, the decoder accepts either key.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::{MAX_ENTRIES, try_push};
 use crate::ordered::OrdMap;
+use crate::prelude::*;
 use crate::sorted;
 use crate::wire::WireError;
 use crate::wire::json::{self, Object, Reader};

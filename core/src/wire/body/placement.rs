@@ -11,11 +11,8 @@
 //!
 //! The member `replacedBrokers` merges the attribute [`REPLACED_BROKERS`] of the topic's brokers, in the same syntax.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::{QueueData, TopicRoute, try_push};
+use crate::prelude::*;
 use crate::wire::WireError;
 use crate::wire::json::{self, Reader};
 

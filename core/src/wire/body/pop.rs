@@ -1,12 +1,9 @@
 //! Bodies for pop consumption: batch acks, queue assignments and consume modes.
 
-use alloc::borrow::ToOwned;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::object::{Value, codecs, encode_object, members, read_object};
 use super::{MAX_ENTRIES, MessageQueue, read_member, try_push};
 use crate::ordered::OrdMap;
+use crate::prelude::*;
 use crate::wire::WireError;
 use crate::wire::id::{base64, from_base64};
 use crate::wire::json::{self, Object, Reader};

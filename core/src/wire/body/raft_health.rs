@@ -1,9 +1,8 @@
 //! One node's view of its Raft group, as reported by `haStatus`, the metrics and the readiness check.
 
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::fmt;
 
+use crate::prelude::*;
 use crate::wire::json::{self, Object};
 
 /// One node's view of its Raft group.

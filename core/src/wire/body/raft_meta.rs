@@ -1,11 +1,9 @@
 //! The persistent state of a Raft node, stored in `replica.json`. Apache RocketMQ has no such file.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::object::{codecs, members, objects, write_nonempty};
 use super::settings::SettingOverride;
 use super::try_push;
+use crate::prelude::*;
 use crate::wire::WireError;
 use crate::wire::id::{base64, from_base64};
 use crate::wire::json::{self, Object, Reader};
@@ -153,7 +151,6 @@ fn write_keys(o: &mut Object<'_>, key: &str, keys: &[LogKey]) {
 
 #[cfg(test)]
 mod tests {
-    use alloc::vec;
 
     use super::*;
 

@@ -3,12 +3,10 @@
 //! The format is detected from the first byte, because 5.x brokers send `compressed=false` in the header in both cases.
 //! The decompressed size is limited (SEC-9).
 
-use alloc::borrow::ToOwned;
-use alloc::vec::Vec;
-
 use super::object::{Value, encode_object, read_sorted};
 use super::topics::write_table;
 use super::{TopicConfigTable, try_push};
+use crate::prelude::*;
 use crate::wire::WireError;
 use crate::wire::json::Reader;
 use crate::wire::types::{DataVersion, RegisterBroker, TopicConfig};

@@ -2,10 +2,7 @@
 //!
 //! The broker stores the policy and sends it to gRPC push consumers, which use it to delay a failed message.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
+use crate::prelude::*;
 use crate::wire::WireError;
 use crate::wire::json::{self, Reader};
 

@@ -3,11 +3,9 @@
 //! Invariants: the JSON is compact, its keys are sorted, and `brokerAddrs` is always present (the Go client panics
 //! without it).
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::object::{Value, encode_object, members};
 use super::try_push;
+use crate::prelude::*;
 use crate::sorted;
 use crate::wire::WireError;
 use crate::wire::json::{self, Object, Reader};

@@ -1,9 +1,7 @@
 //! The settings that were changed at runtime: the format of `settings.json`. Apache RocketMQ has no such file.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::object::objects;
+use crate::prelude::*;
 
 objects! {
     SettingTable {

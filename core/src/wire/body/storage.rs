@@ -1,9 +1,7 @@
 //! A topic's size and effective retention on one broker: the response to `GET_TOPIC_STORAGE`.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::object::objects;
+use crate::prelude::*;
 
 /// The `reserve.time` that stands for no age limit.
 pub const FOREVER_HOURS: i64 = i32::MAX as i64;

@@ -4,15 +4,12 @@
 //! As in Java, the files have one JSON member per line and unquoted numeric keys. For `topics.json`, see
 //! [`super::TopicConfigTable`].
 
-use alloc::borrow::ToOwned;
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::fmt::Write as _;
 
 use super::activity::SavedSubscription;
 use super::object::{Value, codecs, encode_object, members, read_sorted, write_nonempty};
 use super::try_push;
+use crate::prelude::*;
 use crate::sorted;
 use crate::time::Unix;
 use crate::wire::WireError;

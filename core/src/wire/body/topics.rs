@@ -1,11 +1,8 @@
 //! Topic configurations and statistics: a broker's responses to request codes 21, 202 and 351, and `topics.json`.
 
-use alloc::borrow::ToOwned;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::object::{Value, codecs, encode_object, members, objects, read_sorted};
 use super::{read_member, try_push};
+use crate::prelude::*;
 use crate::sorted;
 use crate::wire::WireError;
 use crate::wire::json::{self, Object, Reader};

@@ -1,9 +1,7 @@
 //! The conformance checks for the light index.
 
-use alloc::vec::Vec;
-use alloc::{format, vec};
-
 use skylark_core::ids::LogPos;
+use skylark_core::prelude::*;
 use skylark_core::record::properties;
 use skylark_core::time::Unix;
 

@@ -19,13 +19,12 @@ pub mod checksums;
 mod kept;
 pub mod rebuild;
 
-use alloc::boxed::Box;
 use alloc::collections::VecDeque;
-use alloc::vec::Vec;
 use core::ops::Range;
 
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::record::delivery::START_TAG;
 use skylark_core::sorted::sort;
 

@@ -7,11 +7,10 @@
 //! The search may find no valid record. An entry that points into the searched range is then kept. Any other entry
 //! becomes a gap, which is an offset without a message.
 
-use alloc::vec;
-use alloc::vec::Vec;
 use core::ops::Range;
 
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::prelude::*;
 use skylark_core::record::{DelayLevels, Record};
 
 use super::{CqUnit, UNIT};

@@ -3,9 +3,8 @@
 //! As in Apache RocketMQ, half messages are indexed and rolled-back messages are not. Record checksums are not verified
 //! here, because the caller of a lookup verifies each record that it reads.
 
-use alloc::vec::Vec;
-
 use skylark_core::ids::LogPos;
+use skylark_core::prelude::*;
 use skylark_core::record::properties::SystemProperties;
 use skylark_core::record::{Record, extend_java_hash, java_hash, sys_flag};
 use skylark_core::time::Unix;

@@ -13,11 +13,9 @@
 pub mod keys;
 pub mod scan;
 
-use alloc::vec;
-use alloc::vec::Vec;
-
 pub use skylark_core::backend::{Key, PendingKeys};
 use skylark_core::ids::LogPos;
+use skylark_core::prelude::*;
 use skylark_core::sorted::sort;
 use skylark_core::time::Unix;
 

@@ -14,14 +14,13 @@ mod tests;
 pub mod transfer;
 
 use alloc::collections::VecDeque;
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::ops::Range;
 
 pub use skylark_core::backend::{KeptLoad, KeptWrite, Purpose};
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 
 pub use part::{Builder, Header, PartId, queue_name};

@@ -9,15 +9,13 @@
 //! A *run* is a range of consecutive offsets in one queue. Numbers are LEB128, as in the light index. The header and the
 //! index follow from the records, so a reader can replace them.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::ops::Range;
 
 use skylark_core::backend::MAX_PART_BYTES;
 pub use skylark_core::backend::PartId;
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::record::{self, Record, properties};
 use skylark_core::time::Unix;
 use skylark_core::wire::light::LiteTopic;

@@ -1,10 +1,10 @@
 //! Reads kept records by offset, position, time and key, through a cache of indexes and record bytes.
 
 use alloc::collections::VecDeque;
-use alloc::vec::Vec;
 use core::ops::{Range, RangeInclusive};
 
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::time::Unix;
 

@@ -1,13 +1,11 @@
 //! Tests of the set of parts, and of the decoders.
 
-use alloc::string::ToString;
-use alloc::vec::Vec;
-
 use proptest::prelude::*;
 
 use super::part::{Index, Run};
 use super::*;
 use crate::chunks::append_checksum;
+use skylark_core::prelude::*;
 
 /// Adds a part with the given offsets of one queue, each at ten times its offset.
 fn add(kept: &mut Kept, offsets: Range<u64>) -> PartId {

@@ -1,8 +1,7 @@
 //! The messages with which a replica copies the parts of its master or leader.
 
-use alloc::vec::Vec;
-
 use skylark_core::ids::LogPos;
+use skylark_core::prelude::*;
 
 use super::PartId;
 use crate::light::block::{Fields, put_all};

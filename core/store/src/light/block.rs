@@ -15,10 +15,8 @@
 //! A queue block holds the queue's whole [`Head`] as it was before the block, so the newest block of a queue is enough
 //! to restore the queue.
 
-use alloc::boxed::Box;
-use alloc::vec::Vec;
-
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 
 use super::LightEntry;

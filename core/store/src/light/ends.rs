@@ -1,10 +1,8 @@
 //! Transfers the offsets that the log no longer shows to another store, so that no offset is reused there (ORD-1).
 
-use alloc::boxed::Box;
-use alloc::vec::Vec;
-
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 use skylark_core::wire::light::MAX_NAME;
 

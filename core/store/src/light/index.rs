@@ -5,10 +5,10 @@
 //! refresh began. No step therefore takes time in proportion to the number of queues.
 
 use alloc::collections::VecDeque;
-use alloc::vec::Vec;
 
 pub use skylark_core::backend::LightWrite;
 use skylark_core::ids::LogPos;
+use skylark_core::prelude::*;
 
 use super::block::{Encoder, MAX_ENTRIES};
 use super::{LightEntry, LightKey, LightQueues};

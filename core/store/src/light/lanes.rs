@@ -3,14 +3,13 @@
 //! A lane is stored as a light queue whose name is its [`LaneId`]. That name lacks the prefix `%LMQ%`, so no request can
 //! address the queue. It consists of hashes, so it is short and tells consumers neither the owner nor the lane's name.
 
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::fmt::Write as _;
 use core::ops::Bound;
 
 use sha1::{Digest as _, Sha1};
 use skylark_core::ids::QueueOffset;
 use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::prelude::*;
 use skylark_core::record::properties::{ASSIGN, LANE_ENTRY, SEPARATOR};
 use skylark_core::wire::lane::MAX_ADDED_BYTES;
 

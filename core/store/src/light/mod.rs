@@ -27,11 +27,11 @@ mod table;
 mod tests;
 
 use alloc::collections::VecDeque;
-use alloc::vec::Vec;
 
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
 use skylark_core::planted::{Bug, planted};
+use skylark_core::prelude::*;
 use skylark_core::record::{SCHEDULE_TOPIC, properties};
 use skylark_core::time::Unix;
 use skylark_core::wire::light::{MAX_NAME, MAX_PER_MESSAGE, is_light};

@@ -1,10 +1,10 @@
 //! Reads a light queue from the loaded pages, the pending entries and the blocks that are still in memory.
 
 use alloc::collections::VecDeque;
-use alloc::vec::Vec;
 
 use skylark_core::ids::QueueOffset;
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 
 use super::seek::{LightLoad, Page, Seek, Target, Walk};

@@ -4,11 +4,11 @@
 //! makes it rebuild the index from the log. Before a rebuild, recovery *salvages* what the log no longer shows from all
 //! valid blocks: the floors, and the offsets of queues whose messages retention has deleted.
 
-use alloc::boxed::Box;
 use core::ops::Range;
 
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 
 use super::block::{self, Block, Head, MAX_BLOCK};
 use super::seek::LightLoad;

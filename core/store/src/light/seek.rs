@@ -3,10 +3,9 @@
 //! A storage backend answers a [`Seek`] by feeding a [`Walk`] the blocks that it asks for. A walk follows the highest
 //! skip links first, and reads at most 17 blocks per level. This module does no I/O.
 
-use alloc::vec::Vec;
-
 pub use skylark_core::backend::{LightLoad, Seek, Target};
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::prelude::*;
 use skylark_core::record::{DelayLevels, Record};
 use skylark_core::time::Unix;
 

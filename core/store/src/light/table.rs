@@ -3,10 +3,6 @@
 //! Queues live in numbered slots. The hash table only maps names to slots and is never iterated, so its seed affects no
 //! result. Both structures grow in small pieces, so that no insertion copies or rehashes millions of queues.
 
-use alloc::borrow::ToOwned as _;
-use alloc::boxed::Box;
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::cell::RefCell;
 use core::hash::Hasher as _;
 use core::ops::{Index, IndexMut};
@@ -14,6 +10,7 @@ use core::ops::{Index, IndexMut};
 use hashbrown::HashTable;
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 
 use super::LightKey;
 use super::block::Head;

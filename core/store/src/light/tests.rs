@@ -1,11 +1,8 @@
 //! Tests of the light queues on an in-memory log and index.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-use alloc::{format, vec};
-
 use proptest::prelude::*;
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 
 use super::block::{Block, Encoder, MAX_BLOCK, MAX_ENTRIES, decode};
 use super::replay::Replay;

@@ -27,12 +27,11 @@ mod scan;
 mod tests;
 
 use alloc::collections::VecDeque;
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::ops::Range;
 
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdSet;
+use skylark_core::prelude::*;
 use skylark_core::record::DelayLevels;
 use skylark_core::record::delivery::Delivery;
 use skylark_core::time::Unix;

@@ -3,14 +3,10 @@
 //! The broker keeps only a group's latest subscription, so such consumers silently miss messages. The conflict is
 //! logged and shown to admin tools.
 
-use alloc::borrow::ToOwned;
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::{ConsumerGroup, topics};
 use crate::tables::topics::RETRY;
 use skylark_core::ids::ConnId;
+use skylark_core::prelude::*;
 use skylark_core::sorted::sort;
 use skylark_core::time::Instant;
 use skylark_core::wire::types::{ConsumerData, Subscription};

@@ -4,13 +4,13 @@
 //!
 //! Invariant: the accounted size is never less than the actual size of the tables.
 
-use alloc::format;
 use alloc::sync::Arc;
 
 use skylark_core::auth::Principal;
 use skylark_core::config::limit_reached;
 use skylark_core::ids::ConnId;
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::types::Subscription;

@@ -13,10 +13,7 @@ mod producer_clients;
 #[cfg(test)]
 mod tests;
 
-use alloc::boxed::Box;
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::ops::Deref;
 
 use conflict::SubscriptionConflict;
@@ -27,6 +24,7 @@ use super::filter::Filter;
 use skylark_core::auth::Principal;
 use skylark_core::ids::ConnId;
 use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::prelude::*;
 use skylark_core::sorted::sort;
 use skylark_core::time::Instant;
 use skylark_core::wire::reply::Refusal;

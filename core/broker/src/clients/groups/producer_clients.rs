@@ -1,11 +1,10 @@
 //! Maps the client ids of producers to their connections, and detects two running clients with the same id.
 
-use alloc::string::String;
-
 use super::EXPIRY_MS;
 use skylark_core::auth::Principal;
 use skylark_core::ids::ConnId;
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 
 /// A client with at least one producer. In request-reply messaging, the broker pushes replies to such clients.

@@ -1,7 +1,7 @@
 //! Tests for group membership, heartbeat expiry and the client memory budget.
 
 use super::*;
-use alloc::vec;
+use skylark_core::prelude::*;
 
 fn consumer_heartbeat(id: &str, topics: &[(&str, i64)]) -> Heartbeat {
     let subscriptions = topics

@@ -1,6 +1,5 @@
 //! Dead-letters a message at its gRPC consumer's request.
 
-use alloc::string::String;
 use alloc::sync::Arc;
 
 use crate::clients::filter::Filter;
@@ -10,6 +9,7 @@ use crate::consume::scan::ScanLimits;
 use crate::machine::not_master;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::Call;
+use skylark_core::prelude::*;
 use skylark_core::record::failure::Cause;
 use skylark_core::record::{Record, properties};
 use skylark_core::time::Now;

@@ -16,8 +16,6 @@ mod dead_letter;
 mod receive;
 mod renewal;
 
-use alloc::string::String;
-
 pub use receive::ReceiveOptions;
 use renewal::Renewals;
 
@@ -25,6 +23,7 @@ use super::receipt::{Change, Receipt, Source};
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::Call;
 use skylark_core::ordered::OrdSet;
+use skylark_core::prelude::*;
 use skylark_core::record::failure::Cause;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::reply::Reply;

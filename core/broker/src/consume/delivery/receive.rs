@@ -1,9 +1,5 @@
 //! Runs a gRPC consumer's receive as a pop, and selects the messages that the response may contain.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use crate::clients::filter::{Filter, split_tags};
 use crate::consume::pop_requests::{PopRequest, check_pop_limits};
 use crate::consume::scan::PullBatch;
@@ -15,6 +11,7 @@ use skylark_core::auth::Actions;
 use skylark_core::ids::{Call, ConnId};
 use skylark_core::ordered::OrdSet;
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::record::properties::{self, SHARDING_KEY, TAGS};
 use skylark_core::time::Now;

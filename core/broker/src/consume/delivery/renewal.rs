@@ -4,14 +4,12 @@
 //! A returned message counts as a failed attempt only if the session ended without notice, because the message itself may
 //! have crashed the consumer.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::ReceiveOptions;
 use crate::Broker;
 use crate::consume::receipt::{Change, Receipt};
 use skylark_core::ids::{Call, ConnId};
 use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::prelude::*;
 use skylark_core::record::failure::Cause;
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_core::wire::codes::request::RECEIVE_DELIVERY;

@@ -1,12 +1,12 @@
 //! Saves the timer log, the wheel and the timer checkpoint.
 
-use alloc::vec::Vec;
 use core::mem::take;
 
 use super::{FLUSH_MS, TimerFlush, TimerWheel};
 use crate::deferred::RETRY_MS;
 use skylark_core::ids::LogPos;
 use skylark_core::ordered::OrdSet;
+use skylark_core::prelude::*;
 use skylark_core::record::delay::{PRECISION_MS, slot_of};
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::types::DataVersion;

@@ -28,8 +28,6 @@ pub mod run;
 mod standby;
 
 use alloc::borrow::Cow;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
 
 pub use count::PendingCount;
 use recall::{Lookahead, Recall};
@@ -39,6 +37,7 @@ use super::DeliveryPlan;
 use super::progress::{DeliveryProgress, TimerMark};
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::prelude::*;
 use skylark_core::record::delay::{PRECISION_MS, TimerDeadline, recall_target, slot_of};
 use skylark_core::record::{Record, TIMER_TOPIC, java_hash, properties};
 use skylark_core::time::{Instant, Now};

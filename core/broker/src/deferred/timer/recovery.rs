@@ -4,10 +4,10 @@
 //! is complete.
 
 use alloc::collections::VecDeque;
-use alloc::vec::Vec;
 
 use super::{SCAN_BYTES, SLOTS_READ, TimerState, TimerWheel};
 use skylark_core::ids::LogPos;
+use skylark_core::prelude::*;
 use skylark_core::record::FILLER_MAGIC;
 use skylark_store::timer::{self, Extent, SLOT, SLOTS, Slot, TimerLoad, TimerLogUnit, UNIT};
 

@@ -1,12 +1,11 @@
 //! Enqueues timer messages into the timer wheel and delivers them when they are due. `deferred::timer` holds the state.
 
-use alloc::vec::Vec;
-
 use super::{NotTimerMessage, PendingCount, TimerKey};
 use crate::deferred::deliver::{Blocked, DELIVERY_COST, DeliveryBudget};
 use crate::metrics::counters::BrokerCounter;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::{Call, QueueOffset};
+use skylark_core::prelude::*;
 use skylark_core::record::{Record, java_hash};
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::broker_stats::encode_timer_metrics;

@@ -15,14 +15,13 @@
 pub mod requests;
 
 use alloc::collections::VecDeque;
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::net::IpAddr;
 use core::ops::Range;
 
 use skylark_core::auth::Principal;
 use skylark_core::ids::{Call, LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_core::wire::body::OffsetTable;
 use skylark_store::consume_queue::{ConsumeQueues, TopicKey};

@@ -14,9 +14,6 @@
 //! - Only producers that may send to the message's topic receive checks or can end the transaction (SEC-4).
 
 use alloc::borrow::Cow;
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
 
 use super::{GROUP, HALF_TOPIC, OP_TOPIC, PendingEnd};
 use crate::deferred::DeliveryPlan;
@@ -29,6 +26,7 @@ use crate::{Broker, HandlerResult};
 use skylark_core::auth::Actions;
 use skylark_core::ids::{Call, ConnId, LogPos, QueueOffset};
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::record::properties::{
     self, CHECK_IMMUNITY, CHECK_TIMES, PGROUP, REAL_QID, REAL_TOPIC, SystemProperties, UNIQ_KEY,
 };

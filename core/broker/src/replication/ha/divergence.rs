@@ -19,8 +19,6 @@
 //! next record then shows whether the logs match. That check does not work at a segment boundary, where the next record
 //! always looks like a valid continuation.
 
-use alloc::format;
-
 use super::fetch_log::STREAM_REFUSED;
 use super::master_link::{EMPTY_LOG_REPORT, FetchState, WRITE_POLL_MS};
 use super::sync_tables::log_range;
@@ -28,6 +26,7 @@ use crate::Broker;
 use skylark_core::ids::LogPos;
 use skylark_core::output::{Output, Resync};
 use skylark_core::planted::{Bug, planted};
+use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::time::Now;
 use skylark_core::wire::body::losses::{Loss, LossCause};

@@ -6,9 +6,6 @@
 //! Related modules: `master_link` holds the connection state, `divergence` compares the logs, and `sync_tables` applies
 //! the master's metadata, such as topics and consumer offsets.
 
-use alloc::format;
-use alloc::string::{String, ToString};
-
 use super::master_link::{
     ERROR_BACKOFF_MS, FetchState, LOG_LINK, LogStream, MASTER_LINK, MasterLink, MasterQuery, PendingQuery,
     REQUEST_TIMEOUT_MS, RETRY_MS, SYNCED_TABLES, WRITE_POLL_MS,
@@ -21,6 +18,7 @@ use skylark_core::config::FlushMode;
 use skylark_core::ids::{ConnId, LinkId, LogPos, RequestId};
 use skylark_core::machine::{Admission, LinkState};
 use skylark_core::output::{Output, Resync, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::ha::encode_slave_offset;

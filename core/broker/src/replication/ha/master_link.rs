@@ -3,13 +3,11 @@
 //! A slave has two connections to its master: an ordinary client connection for requests, and a replication connection
 //! for the log.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::synced_offsets::SyncedOffsets;
 use crate::deferred::progress::DeliveryProgress;
 use skylark_core::ids::{ConnId, LinkId, LogPos, RequestId};
 use skylark_core::machine::LinkState;
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_store::Table;
 

@@ -5,12 +5,9 @@
 //! the master could lose in a power failure. The master verifies the checksums of older log data before sending it
 //! (STO-2).
 
-use alloc::format;
-use alloc::string::ToString;
-use alloc::vec::Vec;
-
 use skylark_core::ids::{ConnId, LogPos};
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::broker_stats::{HaStatus, SlaveStatus};
 use skylark_core::wire::ha::encode_log_data;

@@ -4,12 +4,11 @@
 //! - The data in flight to a slave is limited, so a slow slave does not exhaust the master's memory (SEC-10).
 //! - A slave can acknowledge only data that was sent to it (DEL-8).
 
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::net::{IpAddr, SocketAddr};
 
 use skylark_core::ids::{ConnId, LogPos};
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::ha::TRANSFER_BYTES;
 

@@ -8,8 +8,6 @@
 //! A slave does not deliver delayed or timer messages itself. It saves the master's delivery progress, together with
 //! the later deliveries that it finds in the log.
 
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::master_link::SYNC_INTERVAL_MS;
@@ -23,6 +21,7 @@ use skylark_core::ids::LogPos;
 use skylark_core::ordered::OrdSet;
 use skylark_core::output::Output;
 use skylark_core::planted::{Bug, planted};
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::WireError;
 use skylark_core::wire::body::edge::EdgeList;

@@ -4,10 +4,9 @@
 //! the previous synchronization. If in doubt, the master's offset wins, because a lost commit only repeats messages
 //! while a wrongly forwarded one skips them.
 
-use alloc::vec::Vec;
-
 use crate::tables::offsets::in_flight::GroupQueue;
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::wire::body::OffsetTable;
 
 /// The master's consumer offsets as of a slave's last synchronization.

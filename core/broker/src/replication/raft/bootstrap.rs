@@ -10,7 +10,6 @@
 //! instead and compares them with its own log. It truncates a local entry only where the bytes differ.
 
 use alloc::collections::VecDeque;
-use alloc::vec::Vec;
 
 use raft::eraftpb::{Message, MessageType};
 
@@ -25,6 +24,7 @@ use skylark_core::ids::LogPos;
 use skylark_core::machine::Admission;
 use skylark_core::ordered::OrdMap;
 use skylark_core::output::{Output, Resync};
+use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::record::raft_marker::{EntryMarker, EntryPayload, RAFT_TOPIC, decode_tag, index};
 use skylark_core::wire::body::{RaftMember, RaftMeta};

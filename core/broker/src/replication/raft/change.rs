@@ -8,10 +8,6 @@
 //! Invariant: a change states the new value of a row, never an operation on the old value. Applying the entries after a
 //! checkpoint to tables that already include some of them therefore gives the right result.
 
-use alloc::boxed::Box;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::keys::{self, Nonce};
 use crate::deferred::progress::TimerMark;
 use crate::raft_frame::MIN_VERSION;
@@ -20,6 +16,7 @@ use crate::tables::offsets::replicate::InFlightUpdate;
 use skylark_core::auth::Users;
 use skylark_core::catalog::HAS_CATALOG;
 use skylark_core::ids::QueueOffset;
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::activity::SavedSubscription;
 use skylark_core::wire::body::catalog::{CatalogFile, Kind};
@@ -328,7 +325,6 @@ impl<'a> Reader<'a> {
 
 #[cfg(test)]
 mod tests {
-    use alloc::vec;
 
     use proptest::prelude::*;
 

@@ -1,8 +1,6 @@
 //! Maintains the connections to the Raft peers: sends queued messages, and replaces connections that have gone silent.
 //! `transport` holds the flow control state, and `inbound` handles incoming frames.
 
-use alloc::vec::Vec;
-
 use raft::StateRole;
 
 use super::context::RaftContext;
@@ -15,6 +13,7 @@ use skylark_core::ids::{ConnId, LinkId, LogPos};
 use skylark_core::machine::LinkState;
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::planted::{Bug, planted};
+use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::body::{EmptyQueue, RaftMeta};
 use skylark_store::consume_queue::ConsumeQueues;

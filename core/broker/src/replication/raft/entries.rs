@@ -13,8 +13,6 @@
 //!   Raft append an entry.
 //! - This node truncates an entry that it has acknowledged only where the leader's log differs from it.
 
-use alloc::vec::Vec;
-
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
 use super::context::RaftContext;
@@ -25,6 +23,7 @@ use crate::raft_frame::RaftPayload;
 use skylark_core::ids::LogPos;
 use skylark_core::machine::Admission;
 use skylark_core::planted::{Bug, planted};
+use skylark_core::prelude::*;
 use skylark_core::record::NewRecord;
 use skylark_core::record::properties::SystemProperties;
 use skylark_core::record::raft_marker::{EntryMarker, EntryPayload, RAFT_TOPIC};

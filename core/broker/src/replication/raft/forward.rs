@@ -3,12 +3,11 @@
 //! Admin tools send these requests to every broker of a cluster. A follower therefore forwards them to the leader, and
 //! responds once it has applied the change itself. A request that repeats a change succeeds.
 
-use alloc::format;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use skylark_core::auth::{AccessControl, Users};
 use skylark_core::ids::{Call, ConnId, RequestId};
+use skylark_core::prelude::*;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::encode;
 use skylark_core::wire::frame::Frames;

@@ -1,10 +1,8 @@
 //! Summarizes the health of a Raft group as one node sees it, for `haStatus`, metrics, the readiness check and the log.
 
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-
 use skylark_core::config::raft::member_name;
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::wire::body::RaftMember;
 use skylark_core::wire::body::raft_health::{MemberHealth, MemberState, RaftHealth};
 use skylark_store::Store;

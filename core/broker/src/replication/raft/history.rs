@@ -1,7 +1,5 @@
 //! Supplies the Raft part of the broker's history: leader changes, peers that fail or return, and the group's status.
 
-use alloc::string::ToString;
-
 use raft::StateRole;
 
 use super::node::NodeState;
@@ -10,6 +8,7 @@ use crate::Broker;
 use crate::history::events::EventKind;
 use crate::replication::status::{ReplicaStatus, ReplicationStatus};
 use skylark_core::config::raft::member_name;
+use skylark_core::prelude::*;
 use skylark_core::wire::body::raft_health::{MemberHealth, MemberState};
 use skylark_store::Store;
 

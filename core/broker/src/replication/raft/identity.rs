@@ -10,14 +10,12 @@
 //! - A node uses an ID only after it is decided, so a failed election or a crash cannot leave a group with two IDs.
 //! - A node never changes its ID, and drops every frame that carries a different one.
 
-use alloc::format;
-use alloc::string::String;
-
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, MessageType};
 use skylark_core::config::raft::member_name;
 use skylark_core::ids::ConnId;
 use skylark_core::ordered::OrdMap;
 use skylark_core::output::Output;
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::RaftMeta;
 use skylark_store::{Store, Table};

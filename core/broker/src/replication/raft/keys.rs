@@ -4,11 +4,10 @@
 //! ahead of any entry that uses them. A node saves a new key before it acknowledges further entries, so every node that
 //! has an entry can decrypt it.
 
-use alloc::vec::Vec;
-
 use chacha20poly1305::aead::Aead;
 use chacha20poly1305::{ChaCha20Poly1305, KeyInit};
 
+use skylark_core::prelude::*;
 use skylark_core::wire::body::LogKey;
 
 /// Maximum number of keys. A group has more than one only if a leader failed before its peers had received its key.

@@ -6,10 +6,9 @@
 //!
 //! A leader that lacks tables never serves. It only replicates its log, and then hands the leadership to a peer.
 
-use alloc::boxed::Box;
-
 use skylark_core::config::Role;
 use skylark_core::output::{Output, ServerEvent};
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_store::{Store, Table};
 

@@ -4,9 +4,8 @@
 //! of the voters is short of space. The nodes exchange this state outside the log, because a group with full disks can
 //! commit no entry. Such a group can elect no leader either, so its nodes then delete what the majority asks for.
 
-use alloc::vec::Vec;
-
 use skylark_core::ids::LogPos;
+use skylark_core::prelude::*;
 use skylark_core::retention::Reason;
 use skylark_store::Store;
 

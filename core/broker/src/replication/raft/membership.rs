@@ -4,13 +4,10 @@
 //! `skylark admin addMember`, or automatically if it starts without a log and is listed in the leader's `dLegerPeers`.
 //! Only `skylark admin removeMember` removes a member.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2};
 use skylark_core::config::raft::{member_name, parse_member, parse_members};
 use skylark_core::ids::Call;
+use skylark_core::prelude::*;
 use skylark_core::wire::body::RaftMember;
 use skylark_core::wire::body::broker_stats::SlaveStatus;
 use skylark_core::wire::codes::Code;

@@ -4,9 +4,9 @@
 //! therefore knows the topic of every message, and never finds the retry copy of a popped message without its removal
 //! from the in-flight messages. Only changes that exceed [`Broker::max_payload_len`] continue in the next entry.
 
-use alloc::vec::Vec;
 use core::mem::take;
 
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;

@@ -5,10 +5,7 @@
 //! - A node that lost log entries does not vote for a candidate that lacks them.
 //! - Election timeouts derive from the broker's seed, so that simulations are reproducible.
 
-use alloc::boxed::Box;
 use alloc::collections::VecDeque;
-use alloc::string::String;
-use alloc::vec::Vec;
 
 use raft::eraftpb::{ConfChangeSingle, ConfChangeV2, Entry, EntryType, Message, MessageType};
 use raft::{Config, ProgressState, RawNode, ReadState, SnapshotStatus, StateRole};
@@ -17,6 +14,7 @@ use skylark_core::config::BrokerConfig;
 use skylark_core::ids::{Call, LogPos};
 use skylark_core::ordered::OrdMap;
 use skylark_core::planted::{Bug, planted};
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::{LogKey, RaftMember, RaftMeta};
 use skylark_store::CacheMiss;

@@ -1,10 +1,7 @@
 //! The connections to Raft peers and their outgoing message queues.
 
 use super::transport::{Reassembler, Sender};
-use alloc::boxed::Box;
 use alloc::collections::VecDeque;
-use alloc::string::String;
-use alloc::vec::Vec;
 
 use raft::eraftpb::Message;
 
@@ -12,6 +9,7 @@ use crate::raft_frame::RetentionNotice;
 use skylark_core::ids::{ConnId, LinkId, LogPos};
 use skylark_core::machine::LinkState;
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::RaftMember;
 

@@ -5,8 +5,6 @@
 //! what it returns to if it loses the leadership.
 
 use alloc::collections::VecDeque;
-use alloc::string::String;
-use alloc::vec::Vec;
 
 use super::change::Change;
 use super::keys::Nonce;
@@ -15,6 +13,7 @@ use crate::tables::offsets::in_flight::GroupQueue;
 use skylark_core::catalog::Key;
 use skylark_core::ids::LogPos;
 use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::LogKey;
 use skylark_core::wire::body::catalog::CatalogFile;

@@ -3,12 +3,12 @@
 //! The node asks the leader, which writes every row of every table into the log. The snapshot is therefore ordered with
 //! all other changes, and needs no transfer protocol. The other nodes apply it too, without effect.
 
-use alloc::boxed::Box;
 use alloc::sync::Arc;
 
 use skylark_core::auth::{AccessControl, Users};
 use skylark_core::catalog::Catalog;
 use skylark_core::planted::{Bug, planted};
+use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::GroupTable;
 use skylark_core::wire::body::catalog::Holder;

@@ -1,11 +1,10 @@
 //! A read-only snapshot of a broker's Raft node, for code in the same process, such as the simulator's Lab.
 
-use alloc::vec::Vec;
-
 use raft::StateRole;
 
 use super::node::{NodeState, RaftNode, TICK_MS};
 use crate::Broker;
+use skylark_core::prelude::*;
 use skylark_store::Store;
 
 /// The role, term, election timer and log of a Raft node.

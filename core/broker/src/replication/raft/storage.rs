@@ -5,12 +5,12 @@
 //! entry, and Raft treats that copy as a snapshot.
 
 use alloc::collections::VecDeque;
-use alloc::vec::Vec;
 
 use raft::eraftpb::{ConfChangeType, ConfChangeV2, ConfState, Entry, EntryType, Snapshot};
 use raft::{GetEntriesContext, RaftState, Result, Storage, StorageError};
 
 use skylark_core::ids::LogPos;
+use skylark_core::prelude::*;
 use skylark_core::wire::ha::MAX_RAFT_BYTES;
 
 /// Maximum size in bytes of a committed entry that is sent in an append message.

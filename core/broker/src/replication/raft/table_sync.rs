@@ -1,9 +1,8 @@
 //! The progress of a node that needs a snapshot of the tables. `snapshot` holds the handlers.
 
-use alloc::boxed::Box;
-
 use crate::tables::Tables;
 use skylark_core::backend::table_writer::TableVersions;
+use skylark_core::prelude::*;
 
 /// A node's progress in replacing its tables with a snapshot.
 #[derive(Debug, Default)]

@@ -9,10 +9,10 @@
 //! - A control frame never waits for data that has not been handed to the connection yet.
 
 use alloc::collections::VecDeque;
-use alloc::vec::Vec;
 
 use crate::raft_frame::RaftPayload;
 use skylark_core::ids::ConnId;
+use skylark_core::prelude::*;
 use skylark_core::wire::ha::{MAX_RAFT_BYTES, RAFT_HEADER_BYTES};
 
 /// Maximum amount of unconfirmed data, as a multiple of the fragment size. With the default size, this is 4 MiB.
@@ -136,7 +136,6 @@ impl Reassembler {
 
 #[cfg(test)]
 mod tests {
-    use alloc::vec;
 
     use super::*;
 

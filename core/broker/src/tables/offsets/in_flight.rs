@@ -14,14 +14,13 @@
 //!
 //! For unordered pops, `consume::revive` redelivers the expired messages.
 
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::{ConsumerOffsets, touch};
 use crate::consume::failure::{Failure, Terms};
 use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_core::wire::body::MAX_ENTRIES;
 use skylark_core::wire::body::tables::{InFlightRange, SavedInFlight};
@@ -499,7 +498,6 @@ impl ConsumerOffsets {
 
 #[cfg(test)]
 mod tests {
-    use alloc::vec;
 
     use super::*;
     use skylark_core::wire::body::OffsetTable;

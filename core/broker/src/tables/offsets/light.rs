@@ -4,12 +4,11 @@
 //! sums them by parent topic, which is how admin tools and metrics report them. Only the offsets are saved and
 //! replicated. The broker derives the lag from its log, and must measure it again after each change of an offset.
 
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use skylark_core::ids::QueueOffset;
 use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::tables::LightGroupOffsets;
 use skylark_core::wire::light::{LiteTopic, PREFIX};

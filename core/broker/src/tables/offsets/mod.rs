@@ -10,10 +10,6 @@ pub mod light;
 pub mod replicate;
 pub mod subscriptions;
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use in_flight::{GroupQueue, InFlight};
 use light::{LightOffsets, parent_of};
 
@@ -22,6 +18,7 @@ use skylark_core::config::limit_reached;
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::planted::{Bug, planted};
+use skylark_core::prelude::*;
 use skylark_core::time::{Now, Unix};
 use skylark_core::wire::body::tables::GroupOffsets;
 use skylark_core::wire::body::{MAX_ENTRIES, OffsetTable};

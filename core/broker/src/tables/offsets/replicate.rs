@@ -1,11 +1,9 @@
 //! Reads consumer offsets and in-flight messages on a Raft leader, and writes them on the other nodes.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::in_flight::{GroupQueue, InFlightMessage};
 use super::{ConsumerOffsets, touch};
 use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::tables::InFlightRange;
 

@@ -1,11 +1,9 @@
 //! Remembers when, from where and with which filter each group has read each topic. Only diagnoses depend on this.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use super::ConsumerOffsets;
 use crate::tables::change_set::ChangeSet;
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::activity::SavedSubscription;
 

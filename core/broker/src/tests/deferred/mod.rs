@@ -5,13 +5,12 @@ mod failures;
 mod recall;
 mod transactions;
 
-use alloc::format;
-use alloc::vec::Vec;
 use core::ops::{Deref, DerefMut};
 
 use super::*;
 use skylark_core::ids::LogPos;
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 use skylark_core::record::{Record, SCHEDULE_TOPIC, TIMER_TOPIC};
 use skylark_store::light::LightWrite;
 use skylark_store::recovery::{Recovery, RecoveryStep, StoreInventory};

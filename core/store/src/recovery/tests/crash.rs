@@ -4,10 +4,9 @@
 //! After the failure, each unflushed sector independently holds any of the contents that it has had since the last
 //! flush.
 
-use alloc::vec::Vec;
-
 use super::*;
 use crate::trailer;
+use skylark_core::prelude::*;
 
 const SECTOR: usize = 512;
 const SEGMENT: u64 = 8192;

@@ -3,11 +3,9 @@
 mod crash;
 mod rebuild;
 
-use alloc::string::ToString;
-use alloc::vec;
-
 use skylark_core::ids::LoadId;
 use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
 
 use super::*;
 use crate::commit_log::CommitLog;
