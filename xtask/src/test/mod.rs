@@ -259,7 +259,9 @@ fn run_one(project: &Project, suite: &'static Suite, run: &Run<'_>) -> Outcome {
         // Print in one call, so that the output of other suites is not interleaved.
         Err(error) => println!("{:<12} FAILED\n{}{}: {error:#}\n", suite.name, log_tail(&log, &path), suite.name),
     }
-    let failure = if result.is_err() { first_failure(&log) } else { String::new() };
+    // A suite whose build failed has no log.
+    let describe = |error| Some(first_failure(&log)).filter(|text| !text.is_empty()).unwrap_or(format!("  {error:#}"));
+    let failure = result.as_ref().err().map(describe).unwrap_or_default();
     Outcome {
         name: suite.name,
         duration: result.ok(),
