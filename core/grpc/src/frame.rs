@@ -23,11 +23,6 @@ pub fn encode_into(message: &impl prost::Message, out: &mut Vec<u8>) {
     message.encode_raw(out);
 }
 
-/// Adds the prefix to a message that is already encoded.
-pub fn wrap(message: &[u8]) -> Bytes {
-    [&prefix(message.len())[..], message].concat().into()
-}
-
 /// Returns the prefix of an uncompressed message of `len` bytes.
 pub fn prefix(len: usize) -> [u8; PREFIX_BYTES] {
     let mut prefix = [0; PREFIX_BYTES];

@@ -47,6 +47,10 @@ fn java_bodies(content: &str) -> impl Iterator<Item = (i32, Vec<u8>)> {
     bodies.into_iter()
 }
 
+fn wrap(message: &[u8]) -> Bytes {
+    [&frame::prefix(message.len())[..], message].concat().into()
+}
+
 fn message(system: proto::SystemProperties, body: impl Into<Bytes>) -> proto::Message {
     let system_properties = Some(proto::SystemProperties { message_id: "id".into(), ..system });
     proto::Message {
@@ -100,7 +104,7 @@ fn methods_are_found_by_path_and_a_failure_repeats_the_receipt_handle() {
 #[test]
 fn the_frame_decoder_refuses_oversized_compressed_and_truncated_messages() {
     let error = |stream: &[u8]| split(stream, 2).1.unwrap_err().code;
-    assert_eq!(split(&frame::wrap(&[7; 1024]), 100), (vec![vec![7; 1024].into()], Ok(())));
+    assert_eq!(split(&wrap(&[7; 1024]), 100), (vec![vec![7; 1024].into()], Ok(())));
     assert_eq!(error(&frame::prefix(1025)), GrpcCode::ResourceExhausted);
     assert_eq!(error(&[1, 0, 0, 0, 0]), GrpcCode::Unimplemented);
     assert_eq!(error(&[0, 0, 0, 0, 2, 9]), GrpcCode::Internal);
@@ -231,7 +235,7 @@ proptest! {
 
     #[test]
     fn framed_messages_survive_any_chunk_size(messages in vec(vec(any::<u8>(), 0..40), 0..6), size in 1..60_usize) {
-        let stream: Vec<u8> = messages.iter().flat_map(|message| frame::wrap(message)).collect();
+        let stream: Vec<u8> = messages.iter().flat_map(|message| wrap(message)).collect();
         prop_assert_eq!(split(&stream, size), (messages.into_iter().map(Bytes::from).collect(), Ok(())));
     }
 

@@ -42,8 +42,4 @@ export class ClusterNode {
   free(): void;
 }
 
-/** Where panics are told, as sentences. */
-export function onPanic(listener: (message: string) => void): void;
-
-/** Starts the module. */
-export default function init(options: { module_or_path: Response | BufferSource | WebAssembly.Module }): Promise<unknown>;
+export { default, onPanic } from "./broker.js";
