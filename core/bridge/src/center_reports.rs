@@ -6,7 +6,7 @@
 
 use alloc::sync::Arc;
 
-use skylark_core::ordered::OrdMap;
+use skylark_client_core::vec_map::VecMap;
 use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::bridge::BridgeState;
@@ -31,7 +31,7 @@ const UNSUPPORTED_MS: u64 = 24 * 3_600_000;
 
 #[derive(Debug, Default)]
 pub struct CenterReports {
-    masters: OrdMap<Arc<str>, Master>,
+    masters: VecMap<Arc<str>, Master>,
     /// The master that gets the reports while no lane uses one.
     fallback: Option<Arc<str>>,
     /// The number of times that the fallback was chosen. Each choice takes the next master.
@@ -55,7 +55,7 @@ impl CenterReports {
         let cluster = cx.cluster_mut(Side::Remote);
         let mut is_listed = false;
         for address in &targets {
-            let master = self.masters.entry(address.clone()).or_default();
+            let master = self.masters.get_or_insert_with(address.clone(), Master::default);
             is_listed |= master.sent.is_some() && master.ticket.is_none();
             if master.is_due(now.mono, report, keepalive_ms, cluster.needs_keepalive(now.mono, address)) {
                 let mut report = report.clone();
@@ -94,7 +94,7 @@ impl CenterReports {
             return used;
         }
         if state != BridgeState::Connecting && known().all(|address| Some(address) != self.fallback.as_ref()) {
-            self.fallback = known().nth(self.choices % known().count().max(1)).cloned();
+            self.fallback = known().nth(self.choices % known().len().max(1)).cloned();
             self.choices = self.choices.wrapping_add(self.fallback.is_some().into());
             if self.fallback.is_none() {
                 refresh_masters(cx);

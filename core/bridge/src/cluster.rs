@@ -11,10 +11,10 @@ use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 
 use skylark_client_core::raw::RawBody;
+use skylark_client_core::vec_map::VecMap;
 use skylark_client_core::{Client, ClientConfig, ClientError, ErrorKind, Event};
 use skylark_core::ids::{ConnAddrs, ConnId, LinkId, RequestId};
 use skylark_core::machine::{Machine, NoSlice};
-use skylark_core::ordered::OrdMap;
 use skylark_core::output::Output;
 use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
@@ -94,9 +94,9 @@ pub struct Cluster {
     pub routes: Routes,
     /// The index of the NameServer in use.
     namesrv: usize,
-    servers: OrdMap<Arc<str>, Server>,
-    dials: OrdMap<LinkId, Arc<str>>,
-    pending: OrdMap<Ticket, (Owner, Arc<str>)>,
+    servers: VecMap<Arc<str>, Server>,
+    dials: VecMap<LinkId, Arc<str>>,
+    pending: VecMap<Ticket, (Owner, Arc<str>)>,
     last_ticket: u64,
     keepalive_ms: u64,
     seed: u64,
@@ -203,9 +203,9 @@ impl Cluster {
             client,
             routes: Routes::new(side, seed, now.mono),
             namesrv: (seed % endpoint.namesrvs.len() as u64) as usize,
-            servers: OrdMap::new(),
-            dials: OrdMap::new(),
-            pending: OrdMap::new(),
+            servers: VecMap::new(),
+            dials: VecMap::new(),
+            pending: VecMap::new(),
             last_ticket: side as u64,
             keepalive_ms,
             seed,
@@ -367,7 +367,7 @@ impl Cluster {
         }
         closed.extend(self.take_outputs());
         let mut lost = Vec::new();
-        for (address, server) in &mut self.servers {
+        for (address, server) in self.servers.iter_mut() {
             if server.conn.take_if(|conn| closed.contains(conn)).is_some() {
                 lost.push(address.clone());
             }

@@ -2,7 +2,7 @@
 
 use alloc::sync::Arc;
 
-use skylark_core::ordered::OrdMap;
+use skylark_client_core::vec_map::VecMap;
 use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::GroupConfig;
@@ -24,7 +24,7 @@ const REPEAT_MS: u64 = 10_000;
 #[derive(Debug, Default)]
 pub struct Reports {
     /// The state of each master on its current connection.
-    masters: OrdMap<Arc<str>, Master>,
+    masters: VecMap<Arc<str>, Master>,
     /// The last status that was reported.
     status: Vec<u8>,
     pub check_at: Instant,
@@ -56,7 +56,7 @@ impl Reports {
             cluster.routes.invalidate(ALL_BROKERS);
         }
         for address in addresses {
-            let master = self.masters.entry(address.clone()).or_default();
+            let master = self.masters.get_or_insert_with(address.clone(), Master::default);
             if status != self.status {
                 master.report_at = now.mono;
             }
@@ -70,7 +70,7 @@ impl Reports {
     }
 
     pub fn on_response(&mut self, cx: &mut Context, ticket: Ticket, response: &Response<'_>) {
-        for (address, master) in &mut self.masters {
+        for (address, master) in self.masters.iter_mut() {
             if master.report.take_if(|report| *report == ticket).is_some() {
                 master.is_unsupported = response.code == Code::REQUEST_CODE_NOT_SUPPORTED;
                 if cx.config.standalone && !master.is_unsupported && !master.is_held && master.hold.is_none() {

@@ -5,7 +5,7 @@
 
 use alloc::sync::Arc;
 
-use skylark_core::ordered::OrdMap;
+use skylark_client_core::vec_map::VecMap;
 use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::bridge::BridgeState;
@@ -34,10 +34,10 @@ const ACTIVE_REFRESH_MS: (u64, u64) = (30_000, 600_000);
 #[derive(Debug)]
 pub struct Routes {
     side: Side,
-    lookups: OrdMap<Arc<str>, Lookup>,
-    masters: OrdMap<String, Arc<str>>,
+    lookups: VecMap<Arc<str>, Lookup>,
+    masters: VecMap<String, Arc<str>>,
     /// The new name of each broker whose log a lane has found under another name.
-    renamed: OrdMap<String, String>,
+    renamed: VecMap<String, String>,
     /// The only broker that the cluster can have, which succeeds every other name.
     sole_broker: Option<String>,
     seed: u64,
@@ -69,9 +69,9 @@ impl Routes {
     pub fn new(side: Side, seed: u64, now: Instant) -> Self {
         Self {
             side,
-            lookups: OrdMap::new(),
-            masters: OrdMap::new(),
-            renamed: OrdMap::new(),
+            lookups: VecMap::new(),
+            masters: VecMap::new(),
+            renamed: VecMap::new(),
             sole_broker: None,
             seed,
             changed_at: now,
@@ -112,7 +112,7 @@ impl Routes {
     }
 
     /// Returns the last known master of each broker.
-    pub const fn masters(&self) -> &OrdMap<String, Arc<str>> {
+    pub const fn masters(&self) -> &VecMap<String, Arc<str>> {
         &self.masters
     }
 

@@ -7,7 +7,7 @@
 
 use alloc::sync::Arc;
 
-use skylark_core::ordered::OrdMap;
+use skylark_client_core::vec_map::VecMap;
 use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::bridge::BridgeState;
@@ -28,7 +28,7 @@ const RETRY_MS: u64 = 1_000;
 pub struct Saved {
     /// The name of each value's lane, and the text to save. The index is the value's key.
     values: Vec<(String, Option<String>)>,
-    masters: OrdMap<String, Master>,
+    masters: VecMap<String, Master>,
     /// The current store ID, or the seed for the first one.
     store: u64,
 }
@@ -66,7 +66,7 @@ enum State {
 
 impl Saved {
     pub fn new(bridge: &str, seed: u64) -> Self {
-        Self { values: Vec::from([(format!("{bridge}:store"), None)]), masters: OrdMap::new(), store: seed }
+        Self { values: Vec::from([(format!("{bridge}:store"), None)]), masters: VecMap::new(), store: seed }
     }
 
     /// Adds a value, and returns its key. Must be called before [`Self::advance`].
@@ -105,7 +105,7 @@ impl Saved {
     /// Sends the reads and writes that are due. `topic` is the one that authorizes them.
     pub fn advance(&mut self, now: Now, local: &mut Cluster, topic: &str, writer: &str) {
         self.masters.retain(|name, _| local.routes.master(name).is_some());
-        for (name, address) in local.routes.masters() {
+        for (name, address) in local.routes.masters().iter() {
             let new = || Master { address: address.clone(), slots: alloc::vec![Slot::default(); self.values.len()] };
             let master = self.masters.get_or_insert_entry(name, || (name.clone(), new())).1;
             if master.address != *address {

@@ -5,7 +5,7 @@
 //! master's address. The day is `x` for a *former* broker, which the list keeps because its lanes show what the mapping
 //! has received.
 
-use skylark_core::ordered::OrdMap;
+use skylark_client_core::vec_map::VecMap;
 use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 use skylark_core::wire::lane::MAX_POSITION;
@@ -20,7 +20,7 @@ const RETIRED_DAYS: u64 = 7;
 #[derive(Debug)]
 pub struct Sources {
     cluster: u32,
-    brokers: OrdMap<String, Source>,
+    brokers: VecMap<String, Source>,
     /// The newest [`Routes::replaced_at`] that needs no further report, or `None` before a new mapping's first route.
     reported_at: Option<u64>,
 }
@@ -44,7 +44,7 @@ struct Source {
 
 impl Sources {
     pub fn new(cluster: &str) -> Self {
-        Self { cluster: mix_text(0, cluster) as u32, brokers: OrdMap::new(), reported_at: None }
+        Self { cluster: mix_text(0, cluster) as u32, brokers: VecMap::new(), reported_at: None }
     }
 
     /// Adds the brokers of a saved list. [`Self::update`] must follow.
@@ -82,11 +82,11 @@ impl Sources {
         let (rank, mut newest) = (self.names().count() + 1, 0);
         for queues in &route.queues {
             let source =
-                self.brokers.entry(queues.broker.clone()).or_insert_with(|| Source { rank, ..Source::default() });
+                self.brokers.get_or_insert_with(queues.broker.clone(), || Source { rank, ..Source::default() });
             (source.is_foreign, newest) = (false, newest.max(source.rank));
             source.is_former &= !is_drain;
         }
-        for (name, source) in &mut self.brokers {
+        for (name, source) in self.brokers.iter_mut() {
             source.absent_since.get_or_insert(day(now));
             source.is_former |= source.is_foreign || routes.new_name(name).is_some();
             let is_listed = route.queues.iter().any(|queues| queues.broker == *name);
@@ -131,7 +131,7 @@ impl Sources {
 
     /// Stops waiting for the brokers that have been absent for too long, and adds them to `retired`.
     pub fn retire_long_absent(&mut self, now: Unix, retired: &mut Vec<String>) {
-        for (name, source) in &mut self.brokers {
+        for (name, source) in self.brokers.iter_mut() {
             let is_due = source.absent_since.is_some_and(|since| day(now).saturating_sub(since) > RETIRED_DAYS);
             if is_due && !core::mem::replace(&mut source.is_former, true) {
                 retired.push(name.clone());

@@ -2,7 +2,7 @@
 
 use alloc::sync::Arc;
 
-use skylark_core::ordered::OrdMap;
+use skylark_client_core::vec_map::VecMap;
 use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::body::bridge::{BridgeState, BridgedTopic, Direction};
@@ -62,7 +62,7 @@ pub struct Topic {
     absence: Option<Fault>,
     absence_check_at: Instant,
     /// The pulls that are in flight to those brokers.
-    absence_checks: OrdMap<String, Ticket>,
+    absence_checks: VecMap<String, Ticket>,
     /// Why some of the source's queues have no lane.
     fault: Option<Fault>,
     /// Whether no broker has had the source topic yet.
@@ -71,7 +71,7 @@ pub struct Topic {
     /// The checks for a new queue that are in flight, each with its broker.
     checks: Vec<(Ticket, String)>,
     /// The last result of that check on each broker.
-    unlisted_ends: OrdMap<String, i64>,
+    unlisted_ends: VecMap<String, i64>,
     /// During a drain, the scan for removed queues on each source broker.
     scans: Vec<Scan>,
 }
@@ -118,14 +118,14 @@ impl Topic {
             gone: Vec::new(),
             absence: None,
             absence_check_at: Instant(0),
-            absence_checks: OrdMap::new(),
+            absence_checks: VecMap::new(),
             names,
             lanes: Vec::new(),
             fault: None,
             is_missing: false,
             check_at: Instant(0),
             checks: Vec::new(),
-            unlisted_ends: OrdMap::new(),
+            unlisted_ends: VecMap::new(),
             scans: Vec::new(),
         }
     }

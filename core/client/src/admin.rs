@@ -5,7 +5,6 @@
 
 use alloc::sync::Arc;
 
-use skylark_core::ordered::OrdMap;
 use skylark_core::prelude::*;
 use skylark_core::record::{Record, RecordError, sys_flag};
 use skylark_core::sorted;
@@ -27,6 +26,7 @@ use super::error::{ClientError, ErrorKind, no_namesrv};
 use super::message::{KEYS, MessageQueue, UNIQ_KEY, check_group, check_topic};
 use super::namesrv::Attempt;
 use super::{AdminId, Client, Event, Purpose, refused};
+use crate::vec_map::VecMap;
 
 /// Maximum number of messages that a query by key returns. The broker has the same limit.
 const MAX_QUERY_MESSAGES: usize = 64;
@@ -54,7 +54,7 @@ struct AdminCall {
 
 #[derive(Debug, Default)]
 pub(super) struct AdminCalls {
-    calls: OrdMap<AdminId, AdminCall>,
+    calls: VecMap<AdminId, AdminCall>,
     next: u64,
 }
 

@@ -11,7 +11,6 @@
 
 use alloc::sync::Arc;
 
-use skylark_core::ordered::OrdMap;
 use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::codes::{self, Code, Language};
@@ -22,6 +21,7 @@ use skylark_core::wire::types::{ConsumerData, Heartbeat};
 use super::connections::Urgency;
 use super::producer::INNER_GROUP;
 use super::{Client, ClientError, GroupId, Purpose, refused};
+use crate::vec_map::VecMap;
 
 #[derive(Debug, Default)]
 struct BrokerHeartbeat {
@@ -43,7 +43,7 @@ struct BrokerHeartbeat {
 #[derive(Debug, Default)]
 pub(super) struct HeartbeatState {
     version: u64,
-    brokers: OrdMap<String, BrokerHeartbeat>,
+    brokers: VecMap<String, BrokerHeartbeat>,
 }
 
 impl HeartbeatState {
@@ -99,17 +99,17 @@ impl HeartbeatState {
 impl Client {
     /// Sends a heartbeat to every known master, and also to slaves if this client has consumers.
     pub(super) fn heartbeat_all(&mut self, now: Now) {
-        for address in self.routes.addresses(self.consumers.has_members()) {
-            self.send_heartbeat(now, &address);
+        for address in self.routes.addresses(self.consumers.has_members()).iter() {
+            self.send_heartbeat(now, address);
         }
     }
 
     /// Sends a heartbeat to every known broker that has not yet been sent the current heartbeat version.
     pub(super) fn heartbeat_outdated(&mut self, now: Now) {
         let version = self.heartbeats.version;
-        for address in self.routes.addresses(self.consumers.has_members()) {
-            if self.heartbeats.brokers.get(&address).is_none_or(|broker| broker.sent < version) {
-                self.send_heartbeat(now, &address);
+        for address in self.routes.addresses(self.consumers.has_members()).iter() {
+            if self.heartbeats.brokers.get(address).is_none_or(|broker| broker.sent < version) {
+                self.send_heartbeat(now, address);
             }
         }
     }
@@ -125,7 +125,7 @@ impl Client {
             return;
         }
         let version = self.heartbeats.version;
-        let broker = self.heartbeats.brokers.entry(address.to_string()).or_default();
+        let broker = self.heartbeats.brokers.get_or_insert_with(address.to_string(), BrokerHeartbeat::default);
         (broker.sent, broker.attempted) = (version, version);
         let purpose = Purpose::Heartbeat { address: address.to_string(), version };
         self.send_heartbeat_with(now, address, self.consumers.describe(), purpose);

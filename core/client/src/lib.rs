@@ -37,6 +37,7 @@ mod timers;
 mod tokens;
 mod trace;
 mod transfer;
+pub mod vec_map;
 
 #[cfg(test)]
 mod tests;

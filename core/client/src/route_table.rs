@@ -8,7 +8,6 @@
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 
-use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::prelude::*;
 use skylark_core::sorted;
 use skylark_core::time::{Instant, Unix};
@@ -18,6 +17,7 @@ use skylark_core::wire::light::LiteTopic;
 use super::SendId;
 use super::error::ClientError;
 use super::message::MessageQueue;
+use crate::vec_map::{VecMap, VecSet};
 
 /// The template topic from which brokers create topics automatically.
 pub(super) const DEFAULT_TOPIC: &str = "TBW102";
@@ -28,7 +28,7 @@ pub(super) const DEFAULT_QUEUES: i32 = 4;
 const MISSING_BROKER_MS: u64 = 120_000;
 
 /// The addresses of the master and slaves that share one broker name, keyed by broker ID. ID 0 is the master.
-pub(super) type Addresses = OrdMap<i64, String>;
+pub(super) type Addresses = VecMap<i64, String>;
 
 #[derive(Debug, Default)]
 pub(super) struct CachedRoute {
@@ -46,7 +46,7 @@ pub(super) struct CachedRoute {
     pub(super) keyed: Vec<MessageQueue>,
     /// The readable queues, sorted.
     pub(super) read: Vec<MessageQueue>,
-    pub(super) brokers: OrdSet<Arc<str>>,
+    pub(super) brokers: VecSet<Arc<str>>,
     /// The brokers that share the topic's deduplication keys.
     pub(super) dedup_brokers: Vec<Arc<str>>,
     /// The broker that holds the topic's lite topics. It stays the same while that broker is missing from the route,
@@ -96,8 +96,8 @@ impl CachedRoute {
 
 #[derive(Debug, Default)]
 pub(super) struct Routes {
-    pub(super) topics: OrdMap<Arc<str>, CachedRoute>,
-    brokers: OrdMap<Arc<str>, Addresses>,
+    pub(super) topics: VecMap<Arc<str>, CachedRoute>,
+    brokers: VecMap<Arc<str>, Addresses>,
 }
 
 impl Routes {
@@ -114,7 +114,7 @@ impl Routes {
     /// Stores a route. Returns `true` if the readable queues or any broker address changed.
     pub(super) fn update(&mut self, name: &Arc<str>, route: &TopicRoute, from_default: bool) -> bool {
         let mut changed = false;
-        let mut brokers = OrdSet::new();
+        let mut brokers = VecSet::default();
         for broker in &route.brokers {
             let key: Arc<str> = Arc::from(broker.name.as_str());
             let addresses: Addresses = broker.addresses.iter().map(|(id, address)| (*id, address.clone())).collect();
@@ -225,15 +225,15 @@ impl Routes {
         let exact = |id: i64| addresses.get_key_value(&id);
         let (id, address) = exact(suggested)
             .or_else(|| if suggested == 0 { None } else { exact(suggested.saturating_add(1)) })
-            .or_else(|| addresses.first_key_value())?;
+            .or_else(|| addresses.iter().next())?;
         Some((address.as_str(), *id == 0))
     }
 
     /// Returns the addresses of all known masters, and also of slaves if `with_slaves` is set.
-    pub(super) fn addresses(&self, with_slaves: bool) -> OrdSet<String> {
+    pub(super) fn addresses(&self, with_slaves: bool) -> VecSet<String> {
         self.brokers
             .values()
-            .flat_map(|addresses| addresses.iter())
+            .flat_map(VecMap::iter)
             .filter(|(id, _)| with_slaves || **id == 0)
             .map(|(_, address)| address.clone())
             .collect()
@@ -254,12 +254,12 @@ impl Routes {
     /// Returns one address for each broker of a topic, preferring the master, sorted by broker name.
     pub(super) fn brokers_of(&self, topic: &str) -> Vec<&str> {
         let names = self.topics.get(topic).map(|topic| &topic.brokers);
-        names.into_iter().flatten().filter_map(|name| self.master_or_any(name)).collect()
+        names.into_iter().flat_map(VecSet::iter).filter_map(|name| self.master_or_any(name)).collect()
     }
 
     /// Removes brokers that are no longer in any topic's route.
     pub(super) fn remove_unused(&mut self) {
-        let used: OrdSet<Arc<str>> = self.topics.values().flat_map(|topic| topic.brokers.iter().cloned()).collect();
+        let used: VecSet<Arc<str>> = self.topics.values().flat_map(|topic| topic.brokers.iter().cloned()).collect();
         self.brokers.retain(|name, _| used.contains(name));
     }
 }
@@ -314,7 +314,7 @@ mod tests {
             "falls back to any address if there is no master"
         );
         assert_eq!((routes.master("s"), routes.is_broker("s:2"), routes.is_broker("x")), (None, true, false));
-        assert_eq!((routes.addresses(false).len(), routes.addresses(true).len()), (2, 4));
+        assert_eq!((routes.addresses(false).iter().len(), routes.addresses(true).iter().len()), (2, 4));
     }
 
     #[test]

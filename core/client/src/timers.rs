@@ -9,10 +9,10 @@ use alloc::collections::BinaryHeap;
 use core::cmp::Reverse;
 
 use skylark_core::ids::LinkId;
-use skylark_core::ordered::OrdMap;
 use skylark_core::time::Instant;
 
 use super::{AssignId, GroupId, SendId};
+use crate::vec_map::VecMap;
 
 /// A timer. Timers with the same deadline fire in the order of these variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,7 +59,7 @@ const STALE_SLACK: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct Timers {
     heap: BinaryHeap<Reverse<(Instant, Timer)>>,
-    deadlines: OrdMap<Timer, Instant>,
+    deadlines: VecMap<Timer, Instant>,
 }
 
 impl Timers {

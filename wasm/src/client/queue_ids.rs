@@ -5,8 +5,8 @@
 //!
 //! Invariant: an id is never reused, so a late acknowledgment cannot reach another queue.
 
+use skylark_client_core::vec_map::VecMap;
 use skylark_client_core::{ConsumerId, MessageQueue};
-use skylark_core::ordered::OrdMap;
 use skylark_core::wire::light;
 
 /// A queue, and the consumer that its id belongs to if it is a lite topic.
@@ -14,8 +14,8 @@ type Key = (Option<ConsumerId>, MessageQueue);
 
 #[derive(Default)]
 pub(super) struct QueueIds {
-    keys: OrdMap<u64, Key>,
-    ids: OrdMap<Key, u64>,
+    keys: VecMap<u64, Key>,
+    ids: VecMap<Key, u64>,
     next_id: u64,
     /// The members of lite groups. Each has at most one unsettled message per lite topic.
     lite_members: Vec<ConsumerId>,

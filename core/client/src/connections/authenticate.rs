@@ -28,7 +28,7 @@ impl Connections {
 
     /// Sends the token on each connection that has not presented this version and has no authentication in flight.
     pub(crate) fn present_token(&mut self, now: Instant, timers: &mut Timers, token: &str, version: u32) {
-        for (id, conn) in &mut self.conns {
+        for (id, conn) in self.conns.iter_mut() {
             if conn.token_version == version || conn.is_authenticating {
                 continue;
             }

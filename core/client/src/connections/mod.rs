@@ -17,7 +17,6 @@ use alloc::sync::Arc;
 
 use skylark_core::ids::{ConnId, LinkId, RequestId};
 use skylark_core::machine::NoSlice;
-use skylark_core::ordered::OrdMap;
 use skylark_core::output::Output;
 use skylark_core::prelude::*;
 use skylark_core::time::Instant;
@@ -29,6 +28,7 @@ use super::error::{ClientError, ErrorKind};
 use super::timers::{Timer, Timers};
 use super::transfer::{Expiry, Progress, RequestTimeout};
 use super::{ClientConfig, Purpose};
+use crate::vec_map::VecMap;
 
 /// Initial backoff after a failed dial, in ms. It doubles with each consecutive failure.
 const BACKOFF_MS: u64 = 500;
@@ -96,11 +96,11 @@ struct InFlightRequest {
 
 #[derive(Debug, Default)]
 pub(super) struct Connections {
-    by_address: OrdMap<Arc<str>, Link>,
-    dials: OrdMap<LinkId, Arc<str>>,
-    conns: OrdMap<ConnId, Conn>,
+    by_address: VecMap<Arc<str>, Link>,
+    dials: VecMap<LinkId, Arc<str>>,
+    conns: VecMap<ConnId, Conn>,
     /// The in-flight requests. They are boxed because the map is a sorted vector, which shifts entries on removal.
-    requests: OrdMap<RequestId, Box<InFlightRequest>>,
+    requests: VecMap<RequestId, Box<InFlightRequest>>,
     next_request: i32,
     next_link: u32,
     connect_timeout: u64,

@@ -91,7 +91,7 @@ impl Client {
     /// Handles a lost broker connection by scheduling new offset commits, claims and lock requests for that broker's
     /// queues. The broker may have missed the last commits, and it may have lost the locks in a restart.
     pub(crate) fn on_broker_disconnected(&mut self, now: Now, address: &str) {
-        for (assign, assigned) in &mut self.consumers.assigned {
+        for (assign, assigned) in self.consumers.assigned.iter_mut() {
             assigned.is_served = false;
             if self.routes.master_or_any(&assigned.queue.broker) == Some(address) {
                 assigned.committed = None;

@@ -67,11 +67,11 @@ impl Client {
         let (name, is_member) = (group.name.clone(), group.is_member());
         let is_last_consumer = group.consumers().next().is_none();
         if is_last_consumer {
-            removed.extend(core::mem::take(&mut group.subs).into_values());
+            removed.extend(core::mem::take(&mut group.subs).into_iter().map(|(_, value)| value));
             self.consumers.groups.remove(&id);
             self.timers.unset(&Timer::Rebalance(id));
         }
-        for assign in removed.into_iter().flat_map(|sub| sub.assigned.into_values()) {
+        for assign in removed.into_iter().flat_map(|sub| sub.assigned.into_iter().map(|(_, value)| value)) {
             self.release_queue(now, assign, &name, Some(consumer));
         }
         if !is_member {

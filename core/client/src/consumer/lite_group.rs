@@ -162,7 +162,7 @@ impl Client {
     /// Gives up the lite messages that came over a lost connection, because the broker now delivers them again.
     pub(crate) fn lose_lite_messages(&mut self, now: Now, address: &str) {
         let mut lost = Vec::new();
-        for (assign, assigned) in &self.consumers.assigned {
+        for (assign, assigned) in self.consumers.assigned.iter() {
             for popped in assigned.popped.iter().filter(|popped| popped.is_delivered && popped.outcome.is_none()) {
                 let queue = popped.message.queue();
                 if is_light(&queue.topic) && self.routes.master(&queue.broker).is_none_or(|master| master == address) {

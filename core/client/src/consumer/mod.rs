@@ -33,7 +33,6 @@ mod warnings;
 
 use alloc::sync::Arc;
 
-use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::names::READER_GROUP;
@@ -45,6 +44,7 @@ use super::message::{MessageQueue, TAGS, parse_tags};
 use super::route_table::DEFAULT_TOPIC;
 use super::timers::Timer;
 use super::{AssignId, Client, ConsumerId, GroupId};
+use crate::vec_map::{VecMap, VecSet};
 use lite_group::LiteSet;
 use process_queue::ProcessQueue;
 use received::Received;
@@ -79,9 +79,9 @@ pub(super) struct TopicSubscription {
     warned: u8,
     /// The queues in the topic's first route after subscribing. A queue that appears later contains only messages newer
     /// than the subscription, so it is read from its start.
-    pub(super) initial_queues: Option<OrdSet<MessageQueue>>,
+    pub(super) initial_queues: Option<VecSet<MessageQueue>>,
     progress: GroupProgress,
-    pub(super) assigned: OrdMap<MessageQueue, AssignId>,
+    pub(super) assigned: VecMap<MessageQueue, AssignId>,
     pub(super) member_query: MemberQuery,
     /// Whether the assignment changed and the consumer has not been notified yet.
     pub(super) unreported: bool,
@@ -115,7 +115,7 @@ pub(super) enum MemberQuery {
 pub(super) struct Group {
     pub(super) name: Arc<str>,
     pub(super) broadcast: bool,
-    pub(super) subs: OrdMap<Arc<str>, TopicSubscription>,
+    pub(super) subs: VecMap<Arc<str>, TopicSubscription>,
     /// The client numbers each version of its heartbeat contents. This is the first version that includes the group's
     /// current subscriptions. A broker has those subscriptions once it has confirmed this version or a later one.
     pub(super) min_version: u64,
@@ -126,14 +126,14 @@ pub(super) struct Group {
 
 #[derive(Debug, Default)]
 pub(super) struct Consumers {
-    pub(super) groups: OrdMap<GroupId, Group>,
-    by_id: OrdMap<ConsumerId, (GroupId, Arc<str>)>,
-    pub(super) assigned: OrdMap<AssignId, ProcessQueue>,
+    pub(super) groups: VecMap<GroupId, Group>,
+    by_id: VecMap<ConsumerId, (GroupId, Arc<str>)>,
+    pub(super) assigned: VecMap<AssignId, ProcessQueue>,
     /// Consumers that were unsubscribed, and that leave once their acks and nacks have reached the broker. Each has
     /// the time at which it leaves regardless.
-    settling: OrdMap<ConsumerId, Instant>,
+    settling: VecMap<ConsumerId, Instant>,
     /// Consumers that are leaving, each with the number of responses that it still waits for.
-    leaving: OrdMap<ConsumerId, usize>,
+    leaving: VecMap<ConsumerId, usize>,
     next_group: u32,
     next_consumer: u32,
     pub(super) next_assign: u64,
@@ -307,7 +307,7 @@ impl Client {
             |assign: &AssignId| self.consumers.assigned.get(assign).is_some_and(ProcessQueue::has_started);
         subscription
             .into_iter()
-            .flat_map(|sub| &sub.assigned)
+            .flat_map(|sub| sub.assigned.iter())
             .filter(move |(_, assign)| has_started(assign))
             .map(|(queue, _)| queue)
     }
@@ -369,7 +369,7 @@ impl Client {
     /// exist. A missing retry topic does not schedule another lookup, because the broker creates that topic on the
     /// group's first heartbeat.
     pub(super) fn request_missing_routes(&mut self, now: Now) {
-        let subs = self.consumers.groups.values().flat_map(|group| &group.subs);
+        let subs = self.consumers.groups.values().flat_map(|group| group.subs.iter());
         let topics: Vec<(Arc<str>, bool)> = subs.map(|(topic, sub)| (topic.clone(), sub.consumer.is_some())).collect();
         for (topic, has_consumer) in topics {
             let awaits_broker = self.awaits_broker(&topic);
@@ -397,7 +397,7 @@ impl Client {
     }
 
     fn record_initial_queues(&mut self, now: Now, topic: &Arc<str>) {
-        let queues: OrdSet<MessageQueue> = self.routes.topic(topic).read.iter().cloned().collect();
+        let queues: VecSet<MessageQueue> = self.routes.topic(topic).read.iter().cloned().collect();
         for group in self.consumers.groups.values_mut() {
             if let Some(sub) = group.subs.get_mut(topic) {
                 sub.initial_queues.get_or_insert_with(|| queues.clone());
@@ -477,7 +477,7 @@ impl TopicSubscription {
             skipped: 0,
             warned: 0,
             initial_queues: None,
-            assigned: OrdMap::new(),
+            assigned: VecMap::new(),
             member_query: MemberQuery::Idle,
             // The first assignment is reported even if it is empty, because it signals that the consumer has joined its
             // group.

@@ -2,7 +2,6 @@
 
 use alloc::sync::Arc;
 
-use skylark_core::ordered::OrdMap;
 use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::light::LiteTopic;
@@ -15,6 +14,7 @@ use crate::config::{Allocation, Handling, Source, StartFrom, SubscribeOptions};
 use crate::error::ClientError;
 use crate::message::{RETRY_PREFIX, check_group, check_lite, check_topic};
 use crate::timers::Timer;
+use crate::vec_map::VecMap;
 use crate::{Client, ConsumerId, GroupId};
 
 impl Client {
@@ -118,7 +118,7 @@ impl Client {
             let broadcast = options.broadcast;
             self.consumers.groups.insert(
                 id,
-                Group { name, broadcast, subs: OrdMap::new(), min_version: 0, rebalances_until: Instant(0) },
+                Group { name, broadcast, subs: VecMap::new(), min_version: 0, rebalances_until: Instant(0) },
             );
             id
         });
@@ -144,7 +144,7 @@ impl Client {
             SubscribeOptions { tags: "*".to_string(), sql: false, from, ordered: false, ..options.clone() };
         let mut names = Vec::from([topic.clone()]);
         if !entry.broadcast && !is_pop {
-            entry.subs.entry(retry.clone()).or_insert_with(|| TopicSubscription::new(None, retry_options, version));
+            entry.subs.get_or_insert_with(retry.clone(), || TopicSubscription::new(None, retry_options, version));
             names.push(retry);
         }
         let sub = TopicSubscription {

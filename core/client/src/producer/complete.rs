@@ -137,7 +137,7 @@ impl Client {
         }
         if send.attempts_left == 0 || now.mono >= send.deadline {
             self.fail_send(now, id);
-        } else if send.failures > self.routes.topic(&topic).brokers.len() || self.producers.retry_at > now.mono {
+        } else if send.failures > self.routes.topic(&topic).brokers.iter().len() || self.producers.retry_at > now.mono {
             if self.producers.retry_at <= now.mono {
                 self.producers.retry_at =
                     now.mono.plus_ms(BACKOFF_MS + self.random.below(2 * BACKOFF_MS as usize) as u64);

@@ -20,7 +20,6 @@ use alloc::sync::Arc;
 use core::net::{IpAddr, Ipv4Addr};
 
 use skylark_core::ids::RequestId;
-use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::prelude::*;
 use skylark_core::record::properties::LITE_TOPIC;
 use skylark_core::record::unique_key::UniqueKeys;
@@ -40,6 +39,7 @@ use super::request_reply::REPLY_TO_CLIENT;
 use super::route_table::{CachedRoute, DEFAULT_QUEUES, DEFAULT_TOPIC};
 use super::timers::Timer;
 use super::{AssignId, Client, Purpose, Random, SendId};
+use crate::vec_map::{VecMap, VecSet};
 use lane::LaneStep;
 use order::LiteTarget;
 use select_queue::{FaultyBrokers, by_hash, select_by_key, select_queue, sharding_hash};
@@ -121,7 +121,7 @@ struct PendingSend {
 #[derive(Debug)]
 pub(super) struct Producers {
     /// The pending sends. They are boxed because the map is a sorted vector, which shifts entries on removal.
-    sends: OrdMap<SendId, Box<PendingSend>>,
+    sends: VecMap<SendId, Box<PendingSend>>,
     /// Total size of the bodies in `sends`, in bytes, excluding internal sends.
     bytes: usize,
     /// The number of internal sends in `sends`. They do not count toward the application's limits.
@@ -129,9 +129,9 @@ pub(super) struct Producers {
     /// Total size of the bodies of the internal sends, in bytes.
     internal_bytes: usize,
     next: u64,
-    groups: OrdSet<Arc<str>>,
+    groups: VecSet<Arc<str>>,
     /// The round-robin position for each producer group and topic.
-    cursors: OrdMap<(Arc<str>, Arc<str>), usize>,
+    cursors: VecMap<(Arc<str>, Arc<str>), usize>,
     keys: UniqueKeys,
     /// The time at which the retry backoff ends. All sends share it, so that their retries use a single connection
     /// attempt.
@@ -140,7 +140,7 @@ pub(super) struct Producers {
     throttled_until: Instant,
     faulty: FaultyBrokers,
     /// Whether each broker has checked the order of the last send that asked for it.
-    ordering_brokers: OrdMap<Arc<str>, bool>,
+    ordering_brokers: VecMap<Arc<str>, bool>,
     /// `false` if no send waits for its turn.
     may_have_waiters: bool,
 }
@@ -217,7 +217,7 @@ impl Producers {
     pub(super) fn new(config: &ClientConfig, random: &mut Random) -> Self {
         let ip = config.ip.unwrap_or_else(|| IpAddr::V4(Ipv4Addr::from_bits(random.next() as u32)));
         let keys = UniqueKeys::new(ip, config.pid, random.next() as u32, random.next() as u16);
-        let (sends, groups, cursors) = (OrdMap::new(), OrdSet::new(), OrdMap::new());
+        let (sends, groups, cursors) = (VecMap::new(), VecSet::default(), VecMap::new());
         Self {
             sends,
             bytes: 0,
@@ -230,7 +230,7 @@ impl Producers {
             retry_at: Instant(0),
             throttled_until: Instant(0),
             faulty: FaultyBrokers::default(),
-            ordering_brokers: OrdMap::new(),
+            ordering_brokers: VecMap::new(),
             may_have_waiters: false,
         }
     }
@@ -543,7 +543,7 @@ impl Client {
         // A selection has its own cursor, because an ordinary send can follow it and would then skip every other queue.
         let is_select = matches!(send.step.as_deref(), Some(LaneStep::Select));
         let key = (if is_select { Arc::from("") } else { send.group.clone() }, send.topic.clone());
-        let cursor = self.producers.cursors.entry(key).or_insert_with(|| self.random.below(u32::MAX as usize));
+        let cursor = self.producers.cursors.get_or_insert_with(key, || self.random.below(u32::MAX as usize));
         let mut attempt_deadline = deadline;
         let queue = if let Some(queue) = &send.fixed_queue {
             Some(queue.clone())

@@ -3,13 +3,13 @@
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 
-use skylark_core::ordered::OrdMap;
 use skylark_core::record::java_hash;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::placement::queue_index;
 
 use crate::message::{MessageQueue, OutgoingMessage, SHARD_BY};
 use crate::route_table::CachedRoute;
+use crate::vec_map::VecMap;
 use crate::{ConsumerId, Event};
 
 /// Time for which a broker is avoided after a failed send, in ms.
@@ -21,7 +21,7 @@ const LATENCY_AVOID_MS: [(u64, u64); 5] =
 
 /// The brokers that sends avoid, each with the time at which avoidance ends.
 #[derive(Debug, Default)]
-pub(crate) struct FaultyBrokers(OrdMap<Arc<str>, Instant>);
+pub(crate) struct FaultyBrokers(VecMap<Arc<str>, Instant>);
 
 impl FaultyBrokers {
     /// Records a send failure that is likely to persist, so that sends avoid the broker for `FAILURE_AVOID_MS`.
