@@ -1,3 +1,5 @@
+//! Compares [`VecMap`] with `BTreeMap`.
+
 use alloc::collections::BTreeMap;
 
 use proptest::prelude::*;
