@@ -25,7 +25,7 @@ export { CHROMIUM, ENGINE } from "./engines/index.mjs";
 export const root = resolve(import.meta.dirname, "../..");
 export const target = process.env.CARGO_TARGET_DIR ? resolve(root, process.env.CARGO_TARGET_DIR) : join(root, "target");
 /** Whether the release tier is running, in which tests use the shipped artifacts and their complete matrices. */
-export const RELEASE_TIER = !["0", undefined].includes(process.env.SKYLARK_RELEASE);
+export const RELEASE_TIER = !["0", undefined].includes(process.env.SKYLARK_RELEASE_TIER);
 const START_MS = 30_000;
 const ANY_PORT = "127.0.0.1:0";
 

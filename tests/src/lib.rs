@@ -53,9 +53,9 @@ pub fn soak() -> bool {
     std::env::var_os("SKYLARK_SOAK").is_some_and(|value| value != "0")
 }
 
-/// Returns whether the release tier is running (`SKYLARK_RELEASE`), in which tests run their complete matrices.
+/// Returns whether the release tier is running (`SKYLARK_RELEASE_TIER`), in which tests run their complete matrices.
 pub fn release_tier() -> bool {
-    std::env::var_os("SKYLARK_RELEASE").is_some_and(|value| value != "0")
+    std::env::var_os("SKYLARK_RELEASE_TIER").is_some_and(|value| value != "0")
 }
 
 /// Returns `IP:PORT` with a port that stays reserved until this process exits, for a server that needs its address before

@@ -241,7 +241,7 @@ impl Run<'_> {
 
     fn configure<'c>(&self, command: &'c mut Command) -> &'c mut Command {
         self.skip_log.attach(command);
-        command.envs((self.builds.tier == Tier::Release).then_some(("SKYLARK_RELEASE", "1")));
+        command.envs((self.builds.tier == Tier::Release).then_some(("SKYLARK_RELEASE_TIER", "1")));
         command.envs(tools::chromium().map(|path| ("CHROMIUM", path)));
         command.env("SKYLARK_BIN", self.builds.server())
     }
