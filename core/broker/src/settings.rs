@@ -76,9 +76,12 @@ impl<S: Store> Broker<S> {
         ((setting.get)(&self.config) != value && (setting.set)(&mut self.config, value).is_ok()).then_some(setting.key)
     }
 
-    /// Tells the driver that these settings have changed.
+    /// Tells the driver and the NameServers that these settings have changed.
     pub(crate) fn announce_settings(&mut self, keys: Vec<&'static str>) {
         self.statistics.config_changes += keys.len() as i64;
+        if keys.contains(&"brokerPermission") {
+            self.links.request_full_registration(self.now.mono);
+        }
         if !keys.is_empty() {
             self.out.push_back(Output::Event(ServerEvent::SettingsChanged { keys }));
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use skylark_core::config::Role;
 use skylark_core::wire::body::TopicRoute;
 use skylark_core::wire::body::drain::DrainState;
-use skylark_core::wire::body::placement::{master_of, queue_index};
+use skylark_core::wire::body::placement::{WRITE, master_of, queue_index};
 
 use crate::params::Target;
 use crate::placement::{self, Access, Choice, DEFAULT_TOPIC, FRESH_ROUTE_TTL};
@@ -20,6 +20,8 @@ pub struct LocalState {
     /// The numbers of read queues and write queues, if the topic exists on this broker.
     pub queues: Option<(i32, i32)>,
     is_moving_keys: bool,
+    /// The broker's `brokerPermission`.
+    permission: i32,
 }
 
 impl LocalState {
@@ -29,6 +31,7 @@ impl LocalState {
             is_master: broker.config().role != Role::Slave,
             queues: broker.topic_config(topic).map(|config| (config.read_queues, config.write_queues)),
             is_moving_keys: broker.is_moving_keys(now, topic),
+            permission: broker.config().permission,
             is_active: broker.drain_state() == DrainState::Active,
         })
     }
@@ -45,7 +48,7 @@ pub async fn place(
 ) -> Result<i32, ApiError> {
     if local.is_moving_keys && matches!(access, Access::Keyed(_)) || !local.is_active || local.queues.is_none() {
         max_age = FRESH_ROUTE_TTL;
-    } else if local.is_master && matches!(access, Access::AnyQueue) {
+    } else if local.is_master && local.permission & WRITE != 0 && matches!(access, Access::AnyQueue) {
         return Ok(-1);
     }
     loop {

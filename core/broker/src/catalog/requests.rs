@@ -306,13 +306,15 @@ impl<S: Store> Broker<S> {
 const NO_CREDENTIALS: &str =
     "a broker with authentication needs innerClientAuthenticationCredentials for the catalog; set them on all servers";
 
-/// A group that only some brokers have created automatically behaves the same on all of them.
+/// A group that only some brokers have created automatically behaves the same on all of them. `brokerPermission` stays
+/// an override after a broker has returned to service.
 fn has_notable_override(row: &Row) -> bool {
     let is_automatic = |value: &Text| value.0.as_bytes() == GroupConfig::new(&row.name).encode();
     let values = || row.hosts().map(|(_, value)| value).chain(&row.definition);
     row.overrides().next().is_some()
         && row.kind != Kind::Home
         && !(row.kind == Kind::Group && values().all(is_automatic))
+        && !(row.kind == Kind::Setting && row.name == "brokerPermission" && values().all(|value| &*value.0 == "6"))
 }
 
 fn illegal(reason: impl Into<String>) -> Refusal {

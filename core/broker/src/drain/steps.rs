@@ -247,9 +247,7 @@ impl<S: Store> Broker<S> {
 
     fn set_drain_values(&mut self, values: &[(&str, &str)]) {
         // The state affects the registered permissions of other topics.
-        for namesrv in &mut self.links.namesrvs {
-            namesrv.register_at = self.now.mono;
-        }
+        self.links.request_full_registration(self.now.mono);
         self.set_attributes(DRAIN_TOPIC, values);
     }
 

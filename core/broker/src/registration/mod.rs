@@ -114,6 +114,11 @@ impl NamesrvLinks {
         Self { namesrvs, waiters: VecDeque::new(), last_request_id: 0 }
     }
 
+    /// Makes a registration of all topics due, for a change that an incremental one cannot express.
+    pub fn request_full_registration(&mut self, now: Instant) {
+        self.namesrvs.iter_mut().for_each(|namesrv| namesrv.register_at = now);
+    }
+
     /// Allocates the id for an outgoing request. The broker uses this one sequence for all connections, not only those
     /// to NameServers.
     pub fn next_request_id(&mut self) -> RequestId {

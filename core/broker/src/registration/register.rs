@@ -146,6 +146,7 @@ impl<S: Store> Broker<S> {
                 set_lite_since(&mut topic.attributes, 0);
             }
         }
+        let version = self.tables.topics.version();
         RegisterBroker {
             cluster: self.config.cluster.clone(),
             name: self.config.name.clone(),
@@ -160,7 +161,12 @@ impl<S: Store> Broker<S> {
             // the field only has to be present, so `false` is enough.
             acting_master: self.is_slave().then_some(false),
             zone: String::new(),
-            version: DataVersion { state_version: self.raft_term(), ..self.tables.topics.version() },
+            // A NameServer ignores the permissions in a registration whose version it already has.
+            version: DataVersion {
+                state_version: self.raft_term(),
+                timestamp: version.timestamp + i64::from(denied),
+                ..version
+            },
             topics,
             is_full: Some(changed_since.is_none()),
         }

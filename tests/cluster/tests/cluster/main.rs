@@ -8,6 +8,7 @@ mod history;
 mod lanes;
 mod lite_clients;
 mod lite_groups;
+mod operations;
 mod raft;
 mod raft_deferred;
 mod raft_delivery;
