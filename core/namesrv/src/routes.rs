@@ -115,6 +115,14 @@ impl Routes {
         }
         let is_first = existing.is_none();
         let changed = existing.is_none_or(|old| old.version != new.version);
+        // A running Skylark master registers all its topics after a deletion. Another node or store may only lack them yet.
+        let continues = |old: &BrokerAddr| {
+            old.address == new.address
+                && old.version.state_version == new.version.state_version
+                && old.version.counter < new.version.counter
+        };
+        let delete_missing =
+            delete_missing || new.id == 0 && new.is_full == Some(true) && existing.is_some_and(continues);
 
         let broker = self.brokers.entry(new.name.clone()).or_insert_with(|| Broker {
             cluster: new.cluster.clone(),

@@ -23,6 +23,7 @@ pub(crate) const QUEUES: i32 = 4;
 impl<S: Store> Broker<S> {
     /// Notes the removal of a topic, which the topic table does not record.
     pub(crate) fn report_topic_removal(&mut self, name: &str) {
+        self.links.request_full_registration(self.now.mono);
         if self.supports_catalog() && self.tables.catalog.exists() && !self.is_slave() {
             self.catalog.on_topic_removed(name);
         }

@@ -47,3 +47,10 @@ fn routes_follow_the_broker_permission_in_both_directions() {
         assert_eq!(share_of_second_broker(&mut world), share);
     }
 }
+
+#[test]
+fn topic_that_is_deleted_on_one_broker_leaves_its_route() {
+    let mut world = cluster(2);
+    change(&mut world, 2, Request::Admin(Admin::DeleteTopic { topic: "T" }));
+    assert_eq!(share_of_second_broker(&mut world), 0);
+}
