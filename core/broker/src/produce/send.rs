@@ -391,11 +391,15 @@ impl<S: Store> Broker<S> {
             (TargetTopic::New(config.into()), rules)
         };
         topics::check_not_broker_only(send.topic)?;
-        if rules.perm & perm != perm {
-            // Unlike a lack of permission, this refusal makes clients avoid the broker.
-            if self.drain_state() != DrainState::Active {
-                return Err(self.drain_refusal());
-            }
+        let lacks_permission = rules.perm & perm != perm;
+        // These two refusals come first, because clients retry them until their timeout.
+        if lacks_permission && self.drain_state() != DrainState::Active {
+            return Err(self.drain_refusal());
+        }
+        if self.now.wall.0 < rules.keys_moving_until {
+            self.check_moving_keys(send)?;
+        }
+        if lacks_permission {
             let remark = format!(
                 "topic [{}] is not writable; change its permission with `skylark topic update TOPIC --perm rw`",
                 send.topic
@@ -408,9 +412,6 @@ impl<S: Store> Broker<S> {
                 send.topic
             );
             return Err(Refusal::new(Code::NO_PERMISSION, remark));
-        }
-        if self.now.wall.0 < rules.keys_moving_until {
-            self.check_moving_keys(send)?;
         }
         if rules.is_lite && !has_lite {
             return Err(lite_required(send.topic));

@@ -4,6 +4,7 @@ use core::mem;
 
 use skylark_core::prelude::*;
 use skylark_core::time::Now;
+use skylark_core::wire::body::placement::KEYS_MOVING_REMARK;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Dedup;
 use skylark_core::wire::response::Response;
@@ -64,7 +65,9 @@ impl Client {
                 if let Some(delay) = response.quota_delay_ms().filter(|_| may_wait) {
                     self.on_send_throttled(now, id, error, delay);
                 } else if is_retryable_code(code) {
-                    self.on_send_failed(now, id, error, code != Code::SERVICE_NOT_AVAILABLE);
+                    let is_pause =
+                        code == Code::SERVICE_NOT_AVAILABLE || response.remark.starts_with(KEYS_MOVING_REMARK);
+                    self.on_send_failed(now, id, error, !is_pause);
                 } else {
                     self.finish_send(now, id, Err(error));
                 }

@@ -1,11 +1,15 @@
 //! Tests that clients and NameServers follow an operator's changes at once.
 
+use std::collections::BTreeMap;
+
+use skylark_client_core::{OutgoingMessage, SendOptions, StartFrom, SubscribeOptions};
 use skylark_core::testing::topic_config;
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{Admin, Body, Request};
+use skylark_core::wire::types::TopicConfig;
 use skylark_test_cluster::World;
 
-use crate::{send_many, sent};
+use crate::{consume, send_many, sent};
 
 /// Starts NameServer 0 and `count` brokers from node 1 on, each with one queue of the topic `T`.
 fn cluster(count: usize) -> World {
@@ -53,4 +57,40 @@ fn topic_that_is_deleted_on_one_broker_leaves_its_route() {
     let mut world = cluster(2);
     change(&mut world, 2, Request::Admin(Admin::DeleteTopic { topic: "T" }));
     assert_eq!(share_of_second_broker(&mut world), 0);
+}
+
+fn subscribe(world: &mut World) -> usize {
+    let (consumer, now) = (world.client(&[0]), world.now);
+    let options = SubscribeOptions { from: StartFrom::First, ..SubscribeOptions::default() };
+    world.as_client(consumer).subscribe(now, "G", "T", options).expect("subscribed");
+    world.run(2_000);
+    consumer
+}
+
+fn move_keys(world: &mut World, broker: usize, perm: i32, state: &str) {
+    let config = TopicConfig { perm, attributes: vec![("keys.moving".into(), state.into())], ..topic_config("T", 1) };
+    change(world, broker, Request::UpdateTopic { config });
+}
+
+#[test]
+fn keyed_sends_wait_in_order_while_their_keys_move() {
+    let mut world = cluster(2);
+    let (producer, options) = (world.client(&[0]), SendOptions { timeout: Some(60_000), ..SendOptions::default() });
+    (1..=2).for_each(|broker| move_keys(&mut world, broker, 6, "paused"));
+    for number in 0..20 {
+        let (now, message) = (world.now, OutgoingMessage::new("T", number.to_string()).by(["a", "b"][number % 2]));
+        world.as_client(producer).send(now, "P", message, &options).expect("accepted");
+        world.run(700);
+    }
+    assert_eq!(sent(&world), []);
+    move_keys(&mut world, 2, 4, "paused");
+    move_keys(&mut world, 1, 6, "broker-1:1");
+    world.run(2_000);
+    assert_eq!(sent(&world).len(), 20);
+
+    let (consumer, mut received) = (subscribe(&mut world), BTreeMap::new());
+    consume(&mut world, &mut received);
+    let mut numbers: Vec<usize> = received[&consumer].iter().map(|text| text.parse().expect("a number")).collect();
+    numbers.sort_by_key(|number| number % 2);
+    assert_eq!(numbers, (0..20).step_by(2).chain((1..20).step_by(2)).collect::<Vec<_>>());
 }
