@@ -536,7 +536,11 @@ impl Machine for Client {
     fn handle_request(&mut self, now: Now, call: Call, request: Request<'_>) -> Admission {
         self.connections.mark_received(now.mono, call.conn);
         let reply = match request {
-            Request::NotifyConsumerIds { group } => {
+            Request::NotifyConsumerIds { topic: Some(topic), .. } => {
+                self.on_route_outdated(now, topic);
+                Reply::Done
+            }
+            Request::NotifyConsumerIds { group, .. } => {
                 self.on_members_changed(now, group);
                 Reply::Done
             }

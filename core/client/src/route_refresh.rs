@@ -48,6 +48,14 @@ impl Client {
         }
     }
 
+    /// Requests a cached route again. The response to a request in flight may predate the change.
+    pub(super) fn on_route_outdated(&mut self, now: Now, topic: &str) {
+        if let Some(entry) = self.routes.topics.get_mut(topic) {
+            entry.in_flight = false;
+            self.refresh_route(now, topic);
+        }
+    }
+
     /// Requests the route of `topic`, or that of the default topic on its behalf if `default` is set.
     fn send_route_request(&mut self, now: Now, topic: &Arc<str>, default: bool, attempt: Attempt) {
         let name = if default { DEFAULT_TOPIC } else { topic };

@@ -96,7 +96,9 @@ impl<'a> Request<'a> {
     /// becomes [`Request::Unknown`], which keeps the server-side decoders out of client-only builds.
     pub fn decode_for_client(frame: &Frame<'a>) -> Result<Self, Refusal> {
         match frame.code() {
-            rc::NOTIFY_CONSUMER_IDS_CHANGED => Ok(Self::NotifyConsumerIds { group: frame.str("consumerGroup")? }),
+            rc::NOTIFY_CONSUMER_IDS_CHANGED => {
+                Ok(Self::NotifyConsumerIds { group: frame.str("consumerGroup")?, topic: frame.opt_str("topic")? })
+            }
             rc::NOTIFY_UNSUBSCRIBE_LITE => Ok(Self::Lite(Lite::Unsubscribed {
                 client: frame.str("clientId")?,
                 group: frame.str("consumerGroup")?,
@@ -223,7 +225,9 @@ impl<'a> Request<'a> {
                 failure: frame.opt_str("failure")?,
             },
             rc::GET_CONSUMER_LIST_BY_GROUP => Self::ConsumerList { group: frame.str("consumerGroup")? },
-            rc::NOTIFY_CONSUMER_IDS_CHANGED => Self::NotifyConsumerIds { group: frame.str("consumerGroup")? },
+            rc::NOTIFY_CONSUMER_IDS_CHANGED => {
+                Self::NotifyConsumerIds { group: frame.str("consumerGroup")?, topic: frame.opt_str("topic")? }
+            }
             rc::UPDATE_AND_CREATE_TOPIC => Self::UpdateTopic { config: topic_config(frame)? },
             rc::GET_ALL_TOPIC_CONFIG => Self::TopicConfigs,
             rc::GET_BROKER_RUNTIME_INFO => Self::BrokerInfo,

@@ -474,7 +474,11 @@ fn write(request: &Request<'_>, request_id: RequestId, oneway: bool, binary: boo
             }
             w.opt_str("failure", *failure);
         }
-        Request::ConsumerList { group } | Request::NotifyConsumerIds { group } => w.str("consumerGroup", group),
+        Request::ConsumerList { group } => w.str("consumerGroup", group),
+        Request::NotifyConsumerIds { group, topic } => {
+            w.str("consumerGroup", group);
+            w.opt_str("topic", *topic);
+        }
         Request::UpdateTopic { config } => topic_fields(&mut w, config),
         Request::TopicStats { topic } => w.str("topic", topic),
         Request::ConsumeStats { group, topic, topics: _ } => {

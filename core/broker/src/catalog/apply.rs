@@ -114,6 +114,10 @@ impl<S: Store> Broker<S> {
         if step.must_apply(&self.tables.holder, &|| self.local_value(row.kind, &row.name)) {
             self.apply_row(row);
         }
+        // A topic's new broker has no connection to its consumers yet.
+        if row.kind == Kind::Topic && old.is_some_and(|old| old.hosts().count() < row.hosts().count()) {
+            self.announce_route_change(&row.name);
+        }
         self.tables.catalog.merge(row);
         self.mark_catalog_changed(Some((row.kind, row.name.clone())));
     }

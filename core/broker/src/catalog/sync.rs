@@ -181,6 +181,7 @@ impl<S: Store> Broker<S> {
             }
             response.report.inspect(|report| self.adopt_report(report));
         }
+        self.notify_outdated_routes();
         Ok(())
     }
 

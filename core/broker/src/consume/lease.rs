@@ -60,7 +60,7 @@ impl<S: Store> Broker<S> {
             }
         };
         if let Some(conn) = probed {
-            self.send_oneway(conn, &Request::NotifyConsumerIds { group: "" });
+            self.send_oneway(conn, &Request::NotifyConsumerIds { group: "", topic: None });
         }
         self.tables.offsets.change_invisible_time(queue, offset, popped_at, (popped_at, until), false).is_some()
     }

@@ -143,7 +143,7 @@ impl<S: Store> Broker<S> {
                 continue;
             }
             for conn in members {
-                self.send_oneway(conn, &Request::NotifyConsumerIds { group: &group });
+                self.send_oneway(conn, &Request::NotifyConsumerIds { group: &group, topic: None });
             }
         }
     }

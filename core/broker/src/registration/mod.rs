@@ -10,6 +10,7 @@ use alloc::collections::VecDeque;
 use skylark_core::backend::table_writer::TableVersions;
 use skylark_core::ids::{Call, ConnId, RequestId};
 use skylark_core::machine::LinkState;
+use skylark_core::ordered::OrdMap;
 use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 
@@ -104,6 +105,8 @@ pub struct NamesrvLinks {
     /// Topic change requests that await their response, oldest first. The broker responds after it has saved the change
     /// and registered it with the NameServers.
     pub waiters: VecDeque<TopicWaiter>,
+    /// The topics whose consumers must refresh their routes, each with the version that the NameServers need first.
+    pub outdated_routes: OrdMap<String, i64>,
     last_request_id: i32,
 }
 
@@ -111,7 +114,7 @@ impl NamesrvLinks {
     /// Creates one disconnected link per NameServer address.
     pub fn new(names: &[String], now: Now) -> Self {
         let namesrvs = names.iter().map(|name| NamesrvLink::new(name.clone(), now)).collect();
-        Self { namesrvs, waiters: VecDeque::new(), last_request_id: 0 }
+        Self { namesrvs, waiters: VecDeque::new(), outdated_routes: OrdMap::new(), last_request_id: 0 }
     }
 
     /// Makes a registration of all topics due, for a change that an incremental one cannot express.

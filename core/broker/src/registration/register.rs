@@ -214,8 +214,8 @@ impl<S: Store> Broker<S> {
     }
 
     pub(crate) fn finish_topic_waiters(&mut self, now: Now) {
-        let linked = self.links.namesrvs.iter().filter(|namesrv| namesrv.conn().is_some());
-        let min_registered = linked.map(|namesrv| namesrv.registered_version.unwrap_or(-1)).min();
+        self.notify_outdated_routes();
+        let min_registered = self.min_registered_version();
         while let Some(waiter) = self.links.waiters.front() {
             let saved = self.writer.are_saved(&waiter.saves);
             let registered = min_registered.is_none_or(|min_registered| waiter.topics_version <= min_registered);
@@ -235,6 +235,32 @@ impl<S: Store> Broker<S> {
             };
             self.finish(waiter.call, response);
         }
+    }
+
+    /// Makes the consumers of `topic` refresh its route once the NameServers have this broker's current topics.
+    pub(crate) fn announce_route_change(&mut self, topic: &str) {
+        self.links.outdated_routes.insert(topic.into(), self.tables.topics.version().counter);
+    }
+
+    pub(crate) fn notify_outdated_routes(&mut self) {
+        for (topic, version) in core::mem::take(&mut self.links.outdated_routes) {
+            if self.min_registered_version().is_some_and(|registered| registered < version) {
+                self.links.outdated_routes.insert(topic, version);
+                continue;
+            }
+            let groups = self.clients.groups.all_consumers().filter(|(_, group)| group.subscription(&topic).is_some());
+            let members =
+                groups.flat_map(|(name, group)| group.members().map(move |(conn, _)| (String::from(name), conn)));
+            for (group, conn) in members.collect::<Vec<_>>() {
+                self.send_oneway(conn, &Request::NotifyConsumerIds { group: &group, topic: Some(&topic) });
+            }
+        }
+    }
+
+    /// Returns the version of the topic table that all connected NameServers have.
+    fn min_registered_version(&self) -> Option<i64> {
+        let linked = self.links.namesrvs.iter().filter(|namesrv| namesrv.conn().is_some());
+        linked.map(|namesrv| namesrv.registered_version.unwrap_or(-1)).min()
     }
 
     pub(crate) fn register_deadline(&self) -> Option<Instant> {

@@ -109,6 +109,9 @@ impl<S: Store> Broker<S> {
             self.record_topic_change(&name, is_new);
             if is_new {
                 self.out.push_back(Output::Event(ServerEvent::TopicCreated { topic: name }));
+            } else {
+                // Even a changed attribute counts, because `keys.moving` announces the queues of another broker.
+                self.announce_route_change(&name);
             }
             self.poll_register();
         }

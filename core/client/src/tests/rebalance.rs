@@ -16,7 +16,10 @@ fn membership_notification_triggers_average_rebalance() {
     let conn = *world.conns.iter().find(|(_, at)| **at == world.cluster.brokers[0].1).unwrap().0;
     let call = Call { oneway: true, ..Call::new(conn, 1) };
     let now = world.time();
-    assert_eq!(world.client.handle_request(now, call, Request::NotifyConsumerIds { group: "g" }), Admission::Accepted);
+    assert_eq!(
+        world.client.handle_request(now, call, Request::NotifyConsumerIds { group: "g", topic: None }),
+        Admission::Accepted
+    );
     world.run();
     assert_eq!(assigned(&world, consumer), ["T/a/2", "T/a/3"]);
     let reported = world.events.iter().rev().find_map(|event| match event {
@@ -46,7 +49,10 @@ fn member_join_triggers_immediate_commit_and_rebalance() {
     let conn = *world.conns.iter().find(|(_, at)| **at == world.cluster.brokers[0].1).unwrap().0;
     let now = world.time();
     let call = Call { oneway: true, ..Call::new(conn, 1) };
-    assert_eq!(world.client.handle_request(now, call, Request::NotifyConsumerIds { group: "g" }), Admission::Accepted);
+    assert_eq!(
+        world.client.handle_request(now, call, Request::NotifyConsumerIds { group: "g", topic: None }),
+        Admission::Accepted
+    );
     world.run();
     assert_eq!(world.offset("g", "T", "a", 0), Some(1), "offsets are committed first");
     world.ack(consumer, &messages[1]);
@@ -99,7 +105,7 @@ fn membership_change_during_member_query_repeats_query() {
     for member in ["he", "it"] {
         world.cluster.members.entry("g".to_owned()).or_default().insert(member.to_owned());
         assert_eq!(
-            world.client.handle_request(now, call, Request::NotifyConsumerIds { group: "g" }),
+            world.client.handle_request(now, call, Request::NotifyConsumerIds { group: "g", topic: None }),
             Admission::Accepted
         );
         // Hold back the responses to the client's member list queries until both members have joined. The first

@@ -286,6 +286,8 @@ pub enum Request<'a> {
     NotifyConsumerIds {
         /// The consumer group.
         group: &'a str,
+        /// A topic of the group whose route has changed. Apache's clients ignore this field.
+        topic: Option<&'a str>,
     },
     /// Creates or updates a topic (code 17).
     UpdateTopic {

@@ -94,3 +94,15 @@ fn keyed_sends_wait_in_order_while_their_keys_move() {
     numbers.sort_by_key(|number| number % 2);
     assert_eq!(numbers, (0..20).step_by(2).chain((1..20).step_by(2)).collect::<Vec<_>>());
 }
+
+#[test]
+fn consumer_reads_new_queues_before_its_periodic_route_refresh() {
+    let mut world = cluster(1);
+    let (consumer, mut received) = (subscribe(&mut world), BTreeMap::new());
+    change(&mut world, 1, Request::UpdateTopic { config: topic_config("T", 4) });
+    let producer = world.client(&[0]);
+    send_many(&mut world, producer, "T", 0..8);
+    world.run(1_000);
+    consume(&mut world, &mut received);
+    assert_eq!(received[&consumer].len(), 8);
+}

@@ -241,7 +241,7 @@ fn every_request_round_trips() {
     }
     round_trip(&Request::UnregisterClient { client_id: "c@1", producer_group: None, consumer_group: Some("G") });
     round_trip(&Request::ConsumerList { group: "G" });
-    round_trip(&Request::NotifyConsumerIds { group: "G" });
+    round_trip(&Request::NotifyConsumerIds { group: "G", topic: Some("T") });
     round_trip(&Request::UpdateTopic {
         config: TopicConfig {
             name: "T".into(),
