@@ -51,6 +51,7 @@ mod message_states;
 mod migrate_interop;
 mod mqadmin;
 mod one_port;
+mod operations;
 mod outside;
 mod peers;
 mod playground_notice;

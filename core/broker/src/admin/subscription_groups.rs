@@ -12,7 +12,6 @@ use skylark_core::wire::request::Group;
 use skylark_store::{Store, Table};
 
 use crate::clients::filter::{SqlFilter, is_sql};
-use crate::history::events::EventKind;
 use crate::tables::subscription_groups::check_group_name;
 use crate::tables::topics::check_name;
 use crate::{Broker, HandlerResult, bad_body};
@@ -79,18 +78,6 @@ impl<S: Store> Broker<S> {
                 }
                 Ok(Some(Reply::Done))
             }
-        }
-    }
-
-    pub(crate) fn delete_group(&mut self, now: Now, group: &str, with_offsets: bool) {
-        if self.tables.groups.get(group).is_some() {
-            self.record_change(EventKind::GroupDeleted, group, "");
-        }
-        self.tables.groups.remove(now.wall, group);
-        self.statistics.outcomes.remove(group);
-        self.sync_lite_groups([group]);
-        if with_offsets {
-            self.delete_group_offsets(now, group);
         }
     }
 

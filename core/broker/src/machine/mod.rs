@@ -30,7 +30,7 @@ use skylark_core::wire::body::catalog::Holder;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::ha::ReplicationFrame;
 use skylark_core::wire::reply::{Refusal, Reply};
-use skylark_core::wire::request::Request;
+use skylark_core::wire::request::{Admin, Group, Request};
 use skylark_core::wire::response::Response;
 use skylark_store::recovery::RecoveredStore;
 use skylark_store::{SavedTables, Store, StoreCompletion, StoreRequest, StoreRequestKind, Table};
@@ -731,15 +731,18 @@ impl<S: Store> Broker<S> {
             Request::TopicStats { topic } => self.topic_stats(call, topic),
             Request::ConsumeStats { group, topic, topics } => self.consume_stats(call, group, topic, topics),
             #[cfg(not(target_family = "wasm"))]
-            Request::Admin(skylark_core::wire::request::Admin::ImportRecords { source, drain, records }) => {
+            Request::Admin(Admin::ImportRecords { source, drain, records }) => {
                 let result = self.import_records(now, call, (source, drain), records.0);
                 return self.finish_put(call, result);
             }
             #[cfg(not(target_family = "wasm"))]
-            Request::Admin(skylark_core::wire::request::Admin::StartQueue { topic, queue_id, offset }) => {
+            Request::Admin(Admin::StartQueue { topic, queue_id, offset }) => {
                 let result =
                     self.start_queue(now, call, skylark_core::wire::request::QueueRef { topic, queue_id }, offset);
                 return self.finish_put(call, result);
+            }
+            Request::Admin(Admin::DeleteTopic { .. }) | Request::Group(Group::Delete { .. }) if self.is_slave() => {
+                self.delete_on_replica(call, &request)
             }
             Request::Admin(request) => self.handle_admin_request(now, call, request),
             Request::Group(group) => self.handle_group_request(now, call, group),

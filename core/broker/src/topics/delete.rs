@@ -1,4 +1,4 @@
-//! Deletes a topic together with its pop retry topics. `tables::deleted` records the deletions.
+//! Deletes a topic or a consumer group together with its pop retry topics. `tables::deleted` records the deletions.
 
 use skylark_core::ids::{Call, LogPos};
 use skylark_core::ordered::OrdSet;
@@ -19,6 +19,16 @@ impl<S: Store> Broker<S> {
     /// Deletes a topic, its pop retry topics and all consumer offsets in them. Deleting a topic that does not exist
     /// succeeds.
     pub(crate) fn delete_topic(&mut self, now: Now, call: Call, name: &str) -> HandlerResult<S::LogSlice> {
+        if !self.remove_topic(now, name)? || self.is_raft_node() {
+            self.wait_for_topic(now, call, false);
+        } else {
+            self.writer.wait(Table::DeletedTopics, call);
+        }
+        Ok(None)
+    }
+
+    /// Like [`Self::delete_topic`], but without a response. Returns whether anything was deleted.
+    pub(crate) fn remove_topic(&mut self, now: Now, name: &str) -> Result<bool, Refusal> {
         if name.is_empty() || self.is_system_topic(name) {
             let reason = format!("cannot delete topic [{}]: it is a system topic", name.escape_debug());
             return Err(Refusal::new(Code::INVALID_PARAMETER, reason));
@@ -34,12 +44,7 @@ impl<S: Store> Broker<S> {
         if !names.is_empty() {
             self.drop_topics(now, &names);
         }
-        if names.is_empty() || self.is_raft_node() {
-            self.wait_for_topic(now, call, false);
-        } else {
-            self.writer.wait(Table::DeletedTopics, call);
-        }
-        Ok(None)
+        Ok(!names.is_empty())
     }
 
     /// Returns a topic and its pop retry topics, as far as they exist.
@@ -48,6 +53,18 @@ impl<S: Store> Broker<S> {
         names.insert(name.into());
         names.retain(|name| self.tables.topics.get(name).is_some());
         names
+    }
+
+    pub(crate) fn delete_group(&mut self, now: Now, group: &str, with_offsets: bool) {
+        if self.tables.groups.get(group).is_some() {
+            self.record_change(EventKind::GroupDeleted, group, "");
+        }
+        self.tables.groups.remove(now.wall, group);
+        self.statistics.outcomes.remove(group);
+        self.sync_lite_groups([group]);
+        if with_offsets {
+            self.delete_group_offsets(now, group);
+        }
     }
 
     /// Deletes a consumer group's offsets and its pop retry topics. Otherwise a new group with the same name would

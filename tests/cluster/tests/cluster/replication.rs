@@ -132,16 +132,16 @@ fn slave_replicates_everything_and_serves_reads_without_master() {
         world.server_events
     );
 
-    for request in [
-        Request::Send(message("T", b"no")),
-        Request::UpdateTopic { config: topic() },
-        Request::Admin(Admin::DeleteTopic { topic: "T" }),
-    ] {
+    for request in [Request::Send(message("T", b"no")), Request::UpdateTopic { config: topic() }] {
         let Some(Reply::Refused(refusal)) = world.request(slave, request) else { panic!("the slave accepted a write") };
         assert!(refusal.remark.contains("master"), "{}", refusal.remark);
     }
+    // A slave leaves a deletion to its master, so it accepts one only while it has a master.
+    let delete = || Request::Admin(Admin::DeleteTopic { topic: "T" });
+    assert_eq!(world.request(slave, delete()), Some(Reply::Done));
     world.kill(master);
     world.run(200_000);
+    assert!(matches!(world.request(slave, delete()), Some(Reply::Refused(_))));
     assert_eq!(read(&mut world, slave, "T"), all);
     let offset = world.request(slave, Request::QueryOffset { group: "G", queue, zero_if_none: false });
     assert_eq!(offset, Some(Reply::Offset(700)));

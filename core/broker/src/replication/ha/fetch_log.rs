@@ -11,18 +11,18 @@ use super::master_link::{
     REQUEST_TIMEOUT_MS, RETRY_MS, SYNCED_TABLES, WRITE_POLL_MS,
 };
 use super::sync_tables::log_range;
-use crate::Broker;
 use crate::deferred::progress::DeliveryProgress;
 use crate::log::{AppendError, ReplicaAppendError};
+use crate::{Broker, HandlerResult};
 use skylark_core::config::FlushMode;
-use skylark_core::ids::{ConnId, LinkId, LogPos, RequestId};
+use skylark_core::ids::{Call, ConnId, LinkId, LogPos, RequestId};
 use skylark_core::machine::{Admission, LinkState};
 use skylark_core::output::{Output, Resync, ServerEvent};
 use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::ha::encode_slave_offset;
-use skylark_core::wire::reply::Refusal;
+use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::{Admin, BridgeRequest, Group, Lite, Pop, Request};
 use skylark_core::wire::response::Response;
 use skylark_store::{Store, Table};
@@ -47,21 +47,13 @@ impl<S: Store> Broker<S> {
             Request::UpdateTopic { .. } => true,
             #[cfg(feature = "grpc")]
             Request::Delivery(_) => true,
-            Request::Admin(admin) => matches!(
-                admin,
-                Admin::UpdateTopics { .. }
-                    | Admin::DeleteTopic { .. }
-                    | Admin::ResetOffset { .. }
-                    | Admin::CloneOffsets { .. }
-            ),
+            Request::Admin(admin) => {
+                matches!(admin, Admin::UpdateTopics { .. } | Admin::ResetOffset { .. } | Admin::CloneOffsets { .. })
+            }
             Request::Group(group) => {
                 matches!(
                     group,
-                    Group::Update { .. }
-                        | Group::UpdateList { .. }
-                        | Group::Delete { .. }
-                        | Group::Skip { .. }
-                        | Group::Unsubscribe { .. }
+                    Group::Update { .. } | Group::UpdateList { .. } | Group::Skip { .. } | Group::Unsubscribe { .. }
                 ) || matches!(group, Group::Forbidden { readable: Some(_), .. }) && self.is_raft_node()
             }
             Request::Lite(lite) => {
@@ -77,6 +69,21 @@ impl<S: Store> Broker<S> {
             return Err(Refusal::new(Code::SYSTEM_ERROR, reason));
         }
         Ok(())
+    }
+
+    /// Handles the deletion of a topic or group, which Apache's tools send to every replica. A follower forwards it to its
+    /// leader. A slave only acknowledges it, and copies the result from its master.
+    #[cfg_attr(not(feature = "raft"), expect(unused_variables))]
+    pub(crate) fn delete_on_replica(&mut self, call: Call, request: &Request<'_>) -> HandlerResult<S::LogSlice> {
+        #[cfg(feature = "raft")]
+        if self.is_raft_node() {
+            return self.replicate_request(call, request);
+        }
+        if self.replication.master.as_ref().is_some_and(|master| matches!(master.state, LinkState::Up(_))) {
+            return Ok(Some(Reply::Done));
+        }
+        let reason = "this slave has no connection to its master, which must make the deletion; start the master";
+        Err(Refusal::new(Code::SYSTEM_ERROR, reason))
     }
 
     /// Advances a slave's replication: appends buffered data, dials the master, or sends the next request.

@@ -1,4 +1,4 @@
-//! Handles the admin requests that change users, ACLs and settings in a Raft group.
+//! Handles the admin requests that change users, ACLs and settings, or delete topics and groups, in a Raft group.
 //!
 //! Admin tools send these requests to every broker of a cluster. A follower therefore forwards them to the leader, and
 //! responds once it has applied the change itself. A request that repeats a change succeeds.
@@ -12,7 +12,7 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::encode;
 use skylark_core::wire::frame::Frames;
 use skylark_core::wire::reply::{Refusal, Reply};
-use skylark_core::wire::request::{Admin, Auth, Request};
+use skylark_core::wire::request::{Admin, Auth, Group, Request};
 use skylark_store::{Store, Table};
 
 use super::keys;
@@ -30,7 +30,7 @@ const MAX_FORWARDED: usize = 1024;
 const USER_OVERHEAD: usize = 256;
 
 impl<S: Store> Broker<S> {
-    /// Handles a request that changes a user, an ACL or a setting.
+    /// Handles a request that any node accepts for its group.
     pub(crate) fn replicate_request(&mut self, call: Call, request: &Request<'_>) -> HandlerResult<S::LogSlice> {
         let Some(node) = self.replication.raft.as_mut().filter(|node| !node.is_serving()) else {
             self.execute_on_leader(request, Some(call.conn))?;
@@ -59,6 +59,11 @@ impl<S: Store> Broker<S> {
         match request {
             Request::Admin(Admin::UpdateConfig { properties }) => self.change_settings(properties.0),
             Request::Auth(request) => self.change_user(request, caller),
+            Request::Admin(Admin::DeleteTopic { topic }) => self.remove_topic(self.now, topic).map(drop),
+            Request::Group(Group::Delete { group, clean_offset }) => {
+                self.delete_group(self.now, group, *clean_offset);
+                Ok(())
+            }
             _ => Err(not_supported(request.code())),
         }
     }
