@@ -172,6 +172,8 @@ pub enum ServerEvent {
         /// The cause and the remedy.
         reason: String,
     },
+    /// The store belongs to another broker name, so this broker stays out of the cluster until its next start.
+    StoreRefused { reason: String },
     /// A topic was created.
     TopicCreated { topic: String },
     /// A consumer group cannot be served, or its retry topic cannot be created.

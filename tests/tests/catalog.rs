@@ -12,7 +12,7 @@ use crate::front_door::USERS;
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 /// These credentials do not depend on any user.
-const INNER: &str = "--access-key inner --secret-key inner-secret";
+pub const INNER: &str = "--access-key inner --secret-key inner-secret";
 
 /// Runs commands against one NameServer.
 pub struct Operator(pub String, pub &'static str);
@@ -45,7 +45,7 @@ impl Operator {
 }
 
 /// Returns whether the server at `address` accepts a password. It checks permissions only after the signature.
-fn signs_in(address: &str, user: &str, password: &str) -> bool {
+pub fn signs_in(address: &str, user: &str, password: &str) -> bool {
     let outcome =
         run(address, &format!("admin getUser -u {user} -b {address} --access-key {user} --secret-key {password}"));
     assert!(!outcome.stderr.contains("no response"), "{outcome:?}");
@@ -53,7 +53,7 @@ fn signs_in(address: &str, user: &str, password: &str) -> bool {
 }
 
 /// Starts two masters with users, and a catalog that `broker-0` owns.
-fn two_brokers() -> (Cluster, Operator) {
+pub fn two_brokers() -> (Cluster, Operator) {
     let cluster = Cluster::builder().masters(2).shared_settings(USERS).start();
     let operator = Operator(cluster.namesrv.namesrv.clone(), INNER);
     wait_for_status(&operator.0, &format!("--expect broker-0,broker-1 {INNER}"), 0, &[]);

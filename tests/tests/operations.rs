@@ -1,9 +1,12 @@
 //! Tests what an operator's commands and mistakes do to a cluster of real processes.
 
+use std::fs;
+use std::process::Command;
 use std::time::Duration;
 
-use skylark_tests::{Cluster, reserve_address, wait_for};
+use skylark_tests::{Cluster, Server, binary, reserve_address, wait_for};
 
+use crate::catalog::{INNER, Operator, two_brokers};
 use crate::cli_status::{run_ok, topics_and_groups, wait_for_status};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
@@ -28,4 +31,132 @@ fn replicas_accept_the_deletions_that_apache_tools_send_to_all_of_them() {
             (!topics_and_groups(&server.broker).contains(&"old".into())).then_some(())
         });
     }
+}
+
+/// Starts two brokers with a catalog, and stores two messages on each.
+fn two_used_brokers() -> (Cluster, Operator) {
+    let (cluster, operator) = two_brokers();
+    operator.run("topic create orders --queues 1");
+    operator.run("produce orders 1 2 3 4");
+    wait_for_marks(&cluster, 0, 2);
+    (cluster, operator)
+}
+
+/// Waits until the saved catalog of `node` says that `count` broker names have served a log.
+fn wait_for_marks(cluster: &Cluster, node: usize, count: usize) {
+    wait_for("the marks of the stores", TIMEOUT, || {
+        let file: serde_json::Value =
+            serde_json::from_slice(&fs::read(cluster.store(node).join("config/catalog.json")).ok()?).ok()?;
+        let row = file["rows"].as_array()?.iter().find(|row| row["name"] == "rmq_sys_STORES")?;
+        (row["brokers"].as_array()?.len() == count && !row.to_string().contains(r#"end\":0"#)).then_some(())
+    });
+}
+
+fn copy_store(cluster: &Cluster, from: &str, to: &str) {
+    let status = Command::new("cp").arg("-a").args([from, to].map(|name| cluster.dir.join(name))).status();
+    assert!(status.expect("run cp").success());
+}
+
+fn move_store(cluster: &Cluster, from: &str, to: &str) {
+    fs::rename(cluster.dir.join(from), cluster.dir.join(to)).expect("move the store");
+}
+
+fn acknowledge_lost_store(operator: &Operator, broker: &str) {
+    let problem = wait_for_status(&operator.0, INNER, 3, &["messages-lost"])["problems"][0].take();
+    assert!(problem["cause"] == "store" && problem["broker"] == broker, "{problem}");
+    operator.try_run("status --acknowledge");
+    wait_for_status(&operator.0, INNER, 0, &[]);
+}
+
+fn wait_for_log(server: &Server, text: &str) {
+    wait_for(text, TIMEOUT, || server.stderr().contains(text).then_some(()));
+}
+
+/// CAT-6.
+#[test]
+fn empty_store_is_a_loss_even_after_a_restart_of_the_namesrv() {
+    let (mut cluster, operator) = two_used_brokers();
+    cluster.kill(1);
+    move_store(&cluster, "n1", "volume");
+    cluster.kill_and_restart_namesrv();
+    cluster.start(1);
+    acknowledge_lost_store(&operator, "broker-1");
+
+    cluster.stop(1);
+    move_store(&cluster, "n1", "unused");
+    move_store(&cluster, "volume", "n1");
+    cluster.start(1);
+    operator.settled(3);
+    assert_eq!(operator.run("consume orders --from earliest --count 4").stdout.lines().count(), 4);
+    wait_for_status(&operator.0, INNER, 0, &[]);
+}
+
+#[test]
+fn restore_is_a_loss_only_if_the_archive_lacks_messages() {
+    let (mut cluster, operator) = two_used_brokers();
+    let (store, archive) = (cluster.store(1), cluster.dir.join("backup.skylark"));
+    let transfer = |action| {
+        let output = Command::new(binary()).args(["store", action]).arg(&archive).arg("--dir").arg(&store).output();
+        assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
+    };
+    cluster.stop(1);
+    transfer("export");
+    move_store(&cluster, "n1", "first");
+    transfer("import");
+    cluster.start(1);
+    operator.settled(3);
+    operator.run("produce orders 5 6");
+    wait_for_status(&operator.0, INNER, 0, &[]);
+
+    cluster.stop(1);
+    move_store(&cluster, "n1", "second");
+    transfer("import");
+    cluster.start(1);
+    acknowledge_lost_store(&operator, "broker-1");
+}
+
+#[test]
+fn cloned_or_swapped_store_is_refused_but_a_renamed_one_joins() {
+    let (mut cluster, operator) = two_used_brokers();
+    cluster.stop(1);
+    copy_store(&cluster, "n1", "copy");
+    cluster.start(1);
+    operator.settled(3);
+    let clone = cluster.start_broker("copy", "");
+    wait_for_log(&clone, "copy has a copy of the store that broker-1 is using");
+    assert!(operator.settled(3)["brokers"]["copy"].is_null());
+    drop(clone);
+
+    (0..2).for_each(|node| cluster.stop(node));
+    wait_for_log(&cluster.start_broker("n1", "brokerName=broker-0"), "broker-0 has the store of broker-1");
+    let slave = "brokerName=broker-0\nbrokerRole=SLAVE\nbrokerId=1";
+    wait_for_log(&cluster.start_broker("n1", slave), "this replica of broker-0 has the store of broker-1");
+
+    cluster.start(0);
+    let _renamed = cluster.start_broker("copy", "");
+    wait_for_marks(&cluster, 0, 3);
+    cluster.start(1);
+    wait_for_log(cluster.node(1), "broker-1 has a copy of the store that copy is using");
+    operator.run("retire broker-1 --yes");
+    wait_for_status(&operator.0, INNER, 0, &[]);
+}
+
+#[test]
+fn raft_group_has_lost_its_store_only_if_all_nodes_have() {
+    let mut group = Cluster::builder().raft(3).settings("createCatalog=true\n").start();
+    let operator = Operator(group.namesrv.namesrv.clone(), INNER);
+    operator.settled(4);
+    operator.run("produce orders 1 2 3 4");
+    let leader = group.leader();
+    wait_for_marks(&group, leader, 1);
+    for nodes in [leader..leader + 1, 0..3] {
+        wait_for_status(&operator.0, INNER, 0, &[]);
+        for node in nodes.clone() {
+            group.kill(node);
+            fs::remove_dir_all(group.store(node)).expect("remove the store");
+        }
+        nodes.for_each(|node| group.start(node));
+        operator.settled(4);
+    }
+    acknowledge_lost_store(&operator, "g");
 }

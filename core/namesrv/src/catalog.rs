@@ -13,19 +13,20 @@ use skylark_core::ordered::OrdMap;
 use skylark_core::output::Output;
 use skylark_core::prelude::*;
 use skylark_core::time::Instant;
-use skylark_core::wire::body::catalog::{CatalogStatus, Kind, Report, Row, SyncRequest, SyncResponse};
+use skylark_core::wire::body::catalog::{CatalogStatus, Kind, Report, Row, StoreMark, SyncRequest, SyncResponse};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::CatalogRequest;
 use skylark_core::wire::sign::Secret;
 use skylark_core::wire::types::RegisterBroker;
 
-use super::{HandlerResult, NameServer};
+use super::{HandlerResult, LiveBroker, NameServer};
 
 /// Maximum number of clusters with a catalog (SEC-10).
 const MAX_CATALOGS: usize = 256;
 /// Maximum length of a cluster name, a cluster ID or an owner's name, in bytes.
 const MAX_NAME_BYTES: usize = 1024;
+const MAX_STORE_ID_BYTES: usize = 64;
 
 /// The copies, and the brokers that exchange them.
 #[derive(Debug, Default)]
@@ -33,6 +34,8 @@ pub(super) struct Catalogs {
     /// By cluster name.
     copies: OrdMap<String, Catalog>,
     followers: OrdMap<ConnId, Follower>,
+    /// The latest mark of each broker name in a catalog, and the connection that sent it.
+    stores: OrdMap<String, (ConnId, StoreMark)>,
     /// The number of reports received so far.
     report_count: u64,
     /// The status requests that wait for a cluster's version, each with its deadline.
@@ -196,12 +199,34 @@ impl NameServer {
         } else if !is_foreign && !head.id.is_empty() {
             self.merge_catalog(&request);
             response.report = self.exchange_reports(conn, &request, body.len());
+            self.record_store(conn, &request);
         }
         if let Some(copy) = self.catalog(cluster) {
             response.stamp = copy.stamp(with_users);
             response.is_member = copy.get(Kind::Broker, &request.broker).is_some();
         }
+        response.store = self.catalogs.stores.get(&request.broker).map(|(_, mark)| mark.clone());
+        for LiveBroker { conn, identity, .. } in self.masters(cluster) {
+            let store = self.catalogs.stores.get(&identity.name).filter(|(sender, _)| sender == conn);
+            response.masters.push((identity.name.clone(), store.map(|(_, mark)| mark.id.clone()).unwrap_or_default()));
+        }
         Ok(seal::seal(secret.as_ref(), response.encode()))
+    }
+
+    /// Keeps the mark of a member's registered master.
+    fn record_store(&mut self, conn: ConnId, SyncRequest { cluster, broker, store, .. }: &SyncRequest) {
+        if let Some(mark) = store.as_ref().filter(|mark| mark.id.len() <= MAX_STORE_ID_BYTES)
+            && self.masters(cluster).any(|live| live.conn == conn && live.identity.name == *broker)
+            && self.catalog(cluster).is_some_and(|copy| copy.brokers().any(|name| name == broker))
+        {
+            self.catalogs.stores.insert(broker.clone(), (conn, mark.clone()));
+        }
+    }
+
+    fn masters(&self, cluster: &str) -> impl Iterator<Item = &LiveBroker> {
+        let holders =
+            self.live.iter().filter(|(address, live)| self.routes.holder(&live.identity.name, 0) == Some(address));
+        holders.map(|(_, live)| live).filter(move |live| live.identity.cluster == cluster)
     }
 
     /// Returns the cluster's registered broker names, if all have had time to register and exchange the catalog.
@@ -242,6 +267,9 @@ impl NameServer {
             self.catalogs.announce(&request.cluster, |_| true);
         }
         for row in &merged {
+            if catalog::is_retirement(row) {
+                self.catalogs.stores.remove(&row.name);
+            }
             match row.kind {
                 Kind::User => self.copy_user(&row.name),
                 Kind::Topic => {

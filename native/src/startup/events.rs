@@ -15,6 +15,7 @@ pub(super) fn log_event(event: &ServerEvent) {
             info!(cluster_id = %escape::line(id), epoch, owner = %escape::line(owner), "using the cluster's catalog");
         }
         ServerEvent::CatalogFailed { reason } => warn!(why = %escape::line(reason), "cannot follow the catalog"),
+        ServerEvent::StoreRefused { reason } => error!(why = %escape::line(reason), "cannot join the cluster"),
         ServerEvent::SlaveJoined { slave, from } => info!(%slave, from = from.0, "a slave started replicating"),
         ServerEvent::SlaveRefused { slave, reason } => {
             warn!(%slave, why = %reason, "rejected a slave's replication request");

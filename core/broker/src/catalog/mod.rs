@@ -2,31 +2,35 @@
 //!
 //! `sync` exchanges rows with the NameServers, `reconcile` decides how they change the other tables, and `apply` makes those
 //! changes. `report` tells the owner about changes that this broker made itself, and `requests` serves admin tools.
+//! `store` checks that the broker has the store of its name, by the rules in `identity`.
 //!
 //! Invariant: the other tables are saved or committed before the copy. Any difference between the two is therefore a
 //! change that this broker made, and the broker needs no separate record of such changes.
 
 mod apply;
+mod identity;
 mod reconcile;
 mod report;
 mod requests;
+mod store;
 mod sync;
 
 use alloc::sync::Arc;
 
 use skylark_core::backend::table_writer::{TableVersions, Version};
 use skylark_core::catalog::Key;
-use skylark_core::ids::{Call, ConnId, RequestId};
+use skylark_core::ids::{Call, ConnId, LogPos, RequestId};
 use skylark_core::ordered::OrdSet;
 use skylark_core::prelude::*;
 use skylark_core::time::Instant;
-use skylark_core::wire::body::catalog::{Kind, Report, Row, Stamp};
+use skylark_core::wire::body::catalog::{Kind, Report, Row, Stamp, StoreMark, Text};
+use skylark_core::wire::body::losses::Loss;
 use skylark_store::StoreRequest;
 
 /// The state that a broker does not save.
 #[derive(Debug, Default)]
 pub struct CatalogState {
-    /// The source of a new cluster ID.
+    /// The source of a new cluster ID or store ID.
     seed: u64,
     /// One link per NameServer.
     links: Vec<SyncLink>,
@@ -56,17 +60,22 @@ pub struct CatalogState {
     pub has_removed_topics: bool,
     /// The write of the copy, and the table versions that must be saved first.
     pub held_write: Option<(TableVersions, StoreRequest)>,
+    /// The end of the log at startup, until the broker first serves it. `None` if the broker copies another log.
+    opened_end: Option<LogPos>,
+    store: StoreState,
+    /// Whether the store belongs to another broker name.
+    pub is_store_refused: bool,
 }
 
 impl CatalogState {
-    pub fn new(seed: u64) -> Self {
-        Self { seed, ..Self::default() }
+    pub fn new(seed: u64, opened_end: Option<LogPos>) -> Self {
+        Self { seed, opened_end, ..Self::default() }
     }
 
     pub fn deadline(&self) -> Option<Instant> {
         let waits = self.waiters.first().map(|(.., at)| *at).into_iter();
         let requests = self.links.iter().filter_map(|link| link.pending).map(|(_, at)| at);
-        waits.chain(requests).chain(self.deferred.first().map(|(_, at)| *at)).min()
+        waits.chain(requests).chain(self.deferred.first().map(|(_, at)| *at)).chain(self.store.deadline).min()
     }
 
     /// Returns whether the first transfer with a NameServer over `conn` has completed or failed.
@@ -85,8 +94,32 @@ impl CatalogState {
     }
 }
 
+/// The checks and marks of the store since this broker became the master.
+#[derive(Debug, Default)]
+struct StoreState {
+    baseline: identity::Baseline,
+    /// Whether the store lacks messages, and their loss until it is reported.
+    has_lost: bool,
+    loss: Option<Loss>,
+    /// The save of the copy that makes the store's ID durable.
+    id_save: Version,
+    /// The number of stored messages, and the end of the log when that number last changed.
+    stored_count: u64,
+    messages_end: u64,
+    /// The mark for the NameServers, and the earliest time of the next one.
+    mark: Option<StoreMark>,
+    mark_at: Instant,
+    /// The mark for the catalog, whether it is current, and the earliest time and the interval of the next one.
+    recorded: Option<Text>,
+    is_recorded: bool,
+    record_at: Instant,
+    record_ms: u64,
+    deadline: Option<Instant>,
+}
+
 /// The exchange of rows over one connection to a NameServer.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 struct SyncLink {
     conn: Option<ConnId>,
     /// The exchange in flight, and its deadline.
@@ -98,6 +131,8 @@ struct SyncLink {
     is_registered: bool,
     /// Whether the first transfer on this connection has completed or failed.
     is_settled: bool,
+    /// Whether this master has compared its store with the NameServer's mark.
+    is_store_checked: bool,
     /// The NameServer's copy as of its last response, if that is a copy of this broker's catalog.
     remote: Option<Stamp>,
     /// The versions after which the next pages start, while a transfer is in progress.

@@ -8,7 +8,7 @@ use alloc::sync::Arc;
 use skylark_core::catalog::{Draft, PAGE_BYTES, is_retirement};
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::prelude::*;
-use skylark_core::wire::body::catalog::{ACTIVE, Head, Kind, RETIRED, Report, ReportItem, Row, Text};
+use skylark_core::wire::body::catalog::{ACTIVE, Head, Kind, RETIRED, Report, ReportItem, Row, STORES, Text};
 use skylark_core::wire::body::placement::LITE_SINCE;
 use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, is_system_group};
 use skylark_core::wire::reply::Refusal;
@@ -130,6 +130,7 @@ impl<S: Store> Broker<S> {
             Kind::User => self.shares_users(),
             Kind::Setting => true,
             Kind::Group => !is_system_group(name) && !name.starts_with(BRIDGE_GROUP_PREFIX),
+            Kind::Home if name == STORES => true,
             Kind::Topic | Kind::Home => {
                 !name.starts_with(RETRY) && !name.starts_with(DLQ) && !self.is_system_topic(name)
             }
@@ -157,6 +158,7 @@ impl<S: Store> Broker<S> {
             Kind::Setting => self.runtime_settings().find(|(key, _)| *key == name).map(|(_, value)| value.into()),
             Kind::Group => self.tables.groups.get(name).map(|group| Text::from_bytes(&group.encode())),
             Kind::Topic => self.topic_config(name).map(Text::from_topic),
+            Kind::Home if name == STORES => self.catalog.store.recorded.as_ref().or(self.adopted_mark()).cloned(),
             Kind::Home => {
                 let since = self.topic_config(name)?.attributes.iter().find(|(key, _)| key == LITE_SINCE);
                 let unrecorded = || (self.log.light_count(Some(name)) > 0).then_some("0");
@@ -179,13 +181,16 @@ impl<S: Store> Broker<S> {
         if self.tables.catalog.exists() {
             return;
         }
-        // The seed also keys hash tables, so the ID must not reveal it.
-        let secret = skylark_core::wire::sign::Secret::new(format!("{}", self.catalog.seed));
-        let id = u64::from_be_bytes(secret.derive("cluster ID", &self.now.wall.0.to_be_bytes()));
         let owner = self.config.name.clone();
-        self.merge_catalog_head(&Head { id: format!("{id:016x}"), epoch: 1, owner: owner.clone(), horizon: 0 });
+        self.merge_catalog_head(&Head { id: self.random_id("cluster ID"), epoch: 1, owner: owner.clone(), horizon: 0 });
         self.set_broker_state(&owner, ACTIVE);
         brokers.filter(|name| *name != owner).for_each(|name| self.set_broker_state(name, ACTIVE));
+    }
+
+    pub(super) fn random_id(&self, purpose: &str) -> String {
+        // The seed also keys hash tables, so the ID must not reveal it.
+        let secret = skylark_core::wire::sign::Secret::new(format!("{}", self.catalog.seed));
+        format!("{:016x}", u64::from_be_bytes(secret.derive(purpose, &self.now.wall.0.to_be_bytes())))
     }
 
     pub(super) fn adopt_own_report(&mut self) {

@@ -14,7 +14,7 @@ use skylark_core::ids::Call;
 use skylark_core::prelude::*;
 use skylark_core::settings;
 use skylark_core::wire::body::GroupConfig;
-use skylark_core::wire::body::catalog::{CatalogFile, CatalogStatus, Head, Holder, Kind, RETIRED, Row, Text};
+use skylark_core::wire::body::catalog::{CatalogFile, CatalogStatus, Head, Holder, Kind, RETIRED, Row, STORES, Text};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::frame::Frames;
 use skylark_core::wire::reply::{Refusal, Reply};
@@ -72,9 +72,10 @@ impl<S: Store> Broker<S> {
         let error = self.catalog.links.iter().find_map(|link| link.error.clone());
         // A broker that reaches no NameServer leaves its changes unchecked.
         let unchecked = self.catalog.unchecked.difference(&self.catalog.differing);
-        let unreported = unchecked.filter(|(kind, name)| self.needs_report(*kind, name)).count();
+        let unreported = unchecked.filter(|(kind, name)| self.needs_report(*kind, name));
+        let pending = unreported.chain(&self.catalog.differing).filter(|(_, name)| name != STORES);
         CatalogStatus {
-            pending: (self.catalog.differing.len() + unreported) as u64,
+            pending: pending.count() as u64,
             error: if self.supports_catalog() { error } else { Some(NO_CREDENTIALS.into()) },
             ..self.tables.catalog.status(self.shares_users())
         }

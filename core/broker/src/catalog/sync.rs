@@ -34,7 +34,7 @@ impl<S: Store> Broker<S> {
 
     /// Returns why a registered broker is not ready.
     pub(crate) fn catalog_unready_reason(&self) -> Option<&'static str> {
-        (!self.catalog.links.is_empty() && !self.catalog.has_settled)
+        (!self.catalog.links.is_empty() && !self.catalog.has_settled || self.catalog.store.loss.is_some())
             .then_some("the broker is copying the cluster's catalog")
     }
 
@@ -53,9 +53,11 @@ impl<S: Store> Broker<S> {
             state.differing.clear();
             state.links.resize_with(self.links.namesrvs.len(), SyncLink::default);
             state.links.iter_mut().for_each(|link| (link.remote, link.repaired, link.is_due) = (None, 0, true));
+            self.reset_store_state();
         }
         (0..self.catalog.links.len()).for_each(|at| self.track_connection(at));
         self.retry_deferred_rows();
+        self.drive_store_mark();
         if !self.stopping && self.catalog.deferred.is_empty() {
             self.report_own_changes();
             (0..self.catalog.links.len()).for_each(|at| self.start_exchange(at));
@@ -91,6 +93,7 @@ impl<S: Store> Broker<S> {
             broker: self.config.name.clone(),
             stamp: self.tables.catalog.stamp(with_users),
             is_owner: self.is_catalog_owner(),
+            store: self.catalog.store.mark.clone().filter(|_| link.is_store_checked),
             ..SyncRequest::default()
         };
         let link = &mut self.catalog.links[at];
@@ -165,15 +168,19 @@ impl<S: Store> Broker<S> {
             return Ok(());
         }
         self.check_membership(&response)?;
+        if self.refuse_wrong_store(&response) {
+            return Ok(());
+        }
         let was_owner = self.is_catalog_owner();
         if !self.is_raft_follower() {
             self.merge_catalog_head(&response.stamp.head);
             response.rows.iter().for_each(|row| self.merge_catalog_row(row));
         }
         self.plan_next_exchange(at, &response);
-        if let Some(registered) = response.registered.filter(|_| self.is_current_master()) {
-            self.follow_rename(&registered);
+        if let Some(registered) = response.registered.as_ref().filter(|_| self.is_current_master()) {
+            self.follow_rename(registered);
         }
+        self.check_store(at, &response);
         if self.is_catalog_owner() {
             if !was_owner {
                 self.catalog.wake_links();

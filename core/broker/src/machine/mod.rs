@@ -237,7 +237,7 @@ impl<S: Store> Broker<S> {
                 light: LightBuffers::default(),
             },
             links: NamesrvLinks::new(&config.namesrvs, now),
-            catalog: CatalogState::new(seed),
+            catalog: CatalogState::new(seed, is_writer.then_some(recovered.end)),
             replication: Replication {
                 slaves: Slaves::default(),
                 mirror: super::replication::mirror::Mirror::default(),
@@ -610,6 +610,7 @@ impl<S: Store> Machine for Broker<S> {
     fn handle_stop(&mut self, now: Now) {
         self.set_time(now);
         self.flush_edges(true);
+        self.flush_store_mark();
         // Transfer leadership first, so that the Raft group does not wait for an election timeout.
         if !self.transfer_leadership(now) {
             self.stop(now);

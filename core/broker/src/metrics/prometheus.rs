@@ -229,7 +229,7 @@ impl<S: Store> Broker<S> {
         match () {
             () if self.stopping => Some("the broker is shutting down"),
             () if self.log.has_failed() => Some("the store failed; see the broker's log"),
-            () => self.log.store().shortage().or_else(|| self.raft_unready_reason()),
+            () => self.log.store().shortage().or_else(|| self.exclusion()).or_else(|| self.raft_unready_reason()),
         }
     }
 

@@ -90,8 +90,8 @@ impl<S: Store> Broker<S> {
     /// Dials NameServers, sends the registrations that are due, and closes connections whose registration timed out.
     pub(crate) fn poll_register(&mut self) {
         let (now, version) = (self.now.mono, self.tables.topics.version());
-        // A retired broker or a node outside its Raft group disconnects, which removes it from the routes.
-        let is_excluded = self.raft_exclusion().is_some() || self.drain_state() == DrainState::Retired;
+        // A retired or excluded broker disconnects, which removes it from the routes.
+        let is_excluded = self.exclusion().is_some() || self.drain_state() == DrainState::Retired;
         for at in 0..self.links.namesrvs.len() {
             let namesrv = &mut self.links.namesrvs[at];
             if (is_excluded || namesrv.pending.is_some_and(|pending| pending.deadline <= now))

@@ -16,6 +16,12 @@ impl<S: Store> Broker<S> {
         self.config.role == Role::Slave
     }
 
+    /// Returns why this broker must neither register with NameServers nor serve messages, or `None` if it may.
+    pub(crate) fn exclusion(&self) -> Option<&'static str> {
+        let refusal = "this broker has the store of another broker; see its log";
+        self.catalog.is_store_refused.then_some(refusal).or_else(|| self.raft_exclusion())
+    }
+
     /// Returns the broker's current role and log positions.
     pub fn status(&self) -> Status {
         let role = match (self.config.role, self.is_raft_node()) {

@@ -13,6 +13,10 @@ use crate::wire::types::TopicConfig;
 pub const ACTIVE: &str = "active";
 pub const RETIRED: &str = "retired";
 
+/// The name of the [`Kind::Home`] row that holds each broker's [`StoreMark`]. Earlier releases cannot read a row of another
+/// kind, but they pass this one on and ignore it, because it has the name of a system topic.
+pub const STORES: &str = "rmq_sys_STORES";
+
 /// The number of ranges in [`Holder::reports`] beyond which the two oldest are joined.
 const MAX_REPORT_RANGES: usize = 8;
 
@@ -131,6 +135,21 @@ objects! {
         is_stale: bool = "stale",
         /// The users that were restricted without the owner, each with the lowest number of a report that says so.
         lockouts: Vec<(String, i64)> = "lockouts",
+        /// See [`StoreMark::id`]. `None` until the store has served under a catalog.
+        store_id: Option<String> = "storeId",
+        /// See [`StoreMark::start`].
+        store_start: Option<u64> = "storeStart",
+    }
+
+    /// The part of a log that the master of a broker name has served.
+    StoreMark {
+        /// Identifies the store and its replicas. A store that replaces a lost one gets a new ID.
+        id: String = "id",
+        /// The log position below which a store with another ID can have the same messages.
+        start: u64 = "start",
+        end: u64 = "end",
+        /// The start of the master's process, in Unix ms.
+        started_at: i64 = "startedAt",
     }
 
     ReportRange {
@@ -175,6 +194,8 @@ objects! {
         report: Option<Report> = "report",
         /// Asks for the reports of the other brokers.
         is_owner: bool = "isOwner",
+        /// Replaces the mark of the broker's name.
+        store: Option<StoreMark> = "store",
     }
 
     /// The response to `SYNC_CATALOG`.
@@ -189,6 +210,10 @@ objects! {
         /// The cluster's registered broker names. `None` while the NameServer warms up, or if one of them does not
         /// support a catalog.
         registered: Option<Vec<String>> = "registered",
+        /// The latest mark of the requesting broker's name.
+        store: Option<StoreMark> = "store",
+        /// The store ID of each broker name that has a registered master. It is empty if that master has sent no mark.
+        masters: Vec<(String, String)> = "masters",
     }
 
     /// The response to `GET_CATALOG_STATUS`.
@@ -269,7 +294,7 @@ impl CatalogFile {
     #[must_use]
     pub fn for_archive(mut self) -> Self {
         self.rows.retain(|row| row.kind != Kind::User || row.is_tombstone());
-        self.holder = Holder { name: self.holder.name, is_stale: self.holder.is_stale, ..Holder::default() };
+        self.holder = Holder { reports: Vec::new(), last_report: 0, lockouts: Vec::new(), ..self.holder };
         self
     }
 }

@@ -56,6 +56,8 @@ crate::named_enum! {
         Diverged = "diverged",
         /// An operator retired a broker without a complete drain.
         Retired = "retired",
+        /// A master started on a store that lacks a part of the log that its name had served.
+        Store = "store",
     }
 }
 
@@ -89,6 +91,10 @@ impl Loss {
                 "recover the messages from the slave's parted-N directory",
             ),
             Some(LossCause::Retired) => ("their broker was retired", "remove brokers with `skylark drain`"),
+            Some(LossCause::Store) => (
+                "it started on an empty, older or different store",
+                "if its data directory is wrong or not mounted, restart it with the right one, or promote an intact slave",
+            ),
             None => (&self.cause, "read the broker's log"),
         }
     }

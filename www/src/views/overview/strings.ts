@@ -75,6 +75,7 @@ export const s = defineStrings({
         diverged: (broker: string): string =>
           `A slave of ${broker} moved messages that its master lacks to a parted-N directory. The count is a minimum.`,
         retired: (broker: string): string => `Their broker was retired without a drain. ${broker} only reports this.`,
+        store: (broker: string): string => `${broker} started on an empty, older or different store.`,
       },
       lossText: "This entry stays for a day, or until you run skylark status --acknowledge.",
       partial: "The count omits a broker.",
@@ -185,6 +186,7 @@ export const s = defineStrings({
         undeliverable: (broker) => `${broker} 上的记录无法读取或无效。`,
         diverged: (broker) => `${broker} 的从节点已将主节点缺少的消息移至 parted-N 目录。实际数量可能更多。`,
         retired: (broker) => `消息所在的 Broker 未排空即已下线，${broker} 仅负责报告。`,
+        store: (broker) => `${broker} 启动时使用了空的、较旧的或其他的存储。`,
       },
       lossText: "此提示保留一天，运行 skylark status --acknowledge 可提前清除。",
       partial: "该数量缺少部分 Broker。",

@@ -33,7 +33,7 @@ pub(super) const STREAM_REFUSED: &str = "the master closed the replication conne
 impl<S: Store> Broker<S> {
     /// Refuses requests that only a master may handle: those that change any state other than consumer offsets.
     pub(crate) fn check_slave_allows(&self, request: &Request<'_>) -> Result<(), Refusal> {
-        if let Some(reason) = self.raft_exclusion()
+        if let Some(reason) = self.exclusion()
             && match request {
                 Request::Send(_) | Request::Pull(_) | Request::Pop(_) | Request::Lite(Lite::Receive { .. }) => true,
                 #[cfg(feature = "grpc")]
