@@ -160,3 +160,35 @@ fn raft_group_has_lost_its_store_only_if_all_nodes_have() {
     }
     acknowledge_lost_store(&operator, "g");
 }
+
+#[test]
+fn retiring_a_lost_broker_keeps_the_topics_that_only_it_had() {
+    let (mut cluster, operator) = two_brokers();
+    operator.run("topic create inbox --type LITE --lite-expiration 7d --broker broker-1");
+    operator.run("topic create audit --type FIFO --retention forever --broker broker-1");
+    operator.run("topic create moved");
+    operator.run("topic update moved --perm r --broker broker-0");
+    operator.run("group create auditors --retry-max-times 77 --broker broker-1");
+    operator.run("produce inbox first --lite alice");
+    operator.settled(3);
+    cluster.kill(1);
+    operator.settled(2);
+    let expected = ["audit", "inbox", "moved"].map(|topic| serde_json::json!({ "topic": topic, "broker": "broker-0" }));
+    for flag in ["--dry-run", "--yes"] {
+        assert_eq!(
+            operator.run(&format!("retire broker-1 --json {flag}")).json()["newPlacements"],
+            serde_json::json!(expected)
+        );
+    }
+    for (line, text) in [
+        ("topic describe audit", "message.type=FIFO"),
+        ("topic describe audit", "reserve.time="),
+        ("topic describe inbox", "lite.topic.expiration=10080"),
+        ("group describe auditors", "77"),
+        ("produce inbox second --lite alice", "broker-0"),
+        ("produce moved x", "broker-0"),
+    ] {
+        let outcome = operator.run(line);
+        assert!(outcome.stdout.contains(text), "{outcome:?}");
+    }
+}

@@ -2,14 +2,17 @@
 //!
 //! Invariant: the NameServers forget a retired broker only after every remaining broker has recorded it.
 
-use skylark_core::ordered::OrdSet;
+use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::record::java_hash;
 use skylark_core::time::Unix;
+use skylark_core::wire::body::catalog::{Kind, Text};
 use skylark_core::wire::body::drain::{DrainAction, DrainState, DrainStep, Obligation, ObligationKind};
 use skylark_core::wire::body::losses::{Loss, LossCause, LossTable};
 use skylark_core::wire::body::placement::{
-    HOMES, REPLACED_BROKERS, Route, format_replaced, merge_replaced, parse_home,
+    HOMES, KEYS_MOVING, LITE_SINCE, REPLACED_BROKERS, Route, WRITE, dedup_broker, format_replaced, merge_replaced,
+    parse_home,
 };
-use skylark_core::wire::body::{ClusterInfo, KeyValues};
+use skylark_core::wire::body::{ClusterInfo, GroupConfig, KeyValues};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Admin, Body, Namesrv, Request};
 use skylark_core::wire::types::TopicConfig;
@@ -33,6 +36,10 @@ pub struct Retirement {
     pub is_registered: bool,
     /// The topics of a registered broker that no other broker has.
     pub sole_topics: Vec<String>,
+    /// The topics that no remaining broker has or accepts messages for, each with the broker that takes it over.
+    pub new_placements: Vec<(TopicConfig, Broker)>,
+    /// The groups whose settings only the retired broker has.
+    pub groups: Vec<GroupConfig>,
     /// The broker's obligations, or `None` if it cannot be asked.
     pub abandoned: Option<Vec<Obligation>>,
     /// The histories on the broker, or `None` if it cannot be asked.
@@ -95,30 +102,74 @@ impl Cluster {
             }
         }
         plan.is_known |= !plan.lite_parents.is_empty();
-        let mut own_topics = OrdSet::new();
+        let (mut own_topics, mut others) = (Vec::new(), Vec::new());
         for (host, configs) in self.on_each(async |host| self.all_topic_configs(host).await).await {
             let topics = configs.iter().filter(|config| !is_system_topic(&config.name, &registered));
             if host.name == broker {
                 plan.history = Some(self.histories(host, topics.clone()).await?);
+                own_topics.extend(topics.cloned());
+            } else {
+                plan.topics.extend(topics.clone().map(|config| config.name.clone()));
+                others.push((host, topics.map(|config| (config.name.clone(), config.clone())).collect()));
             }
-            let list = if host.name == broker { &mut own_topics } else { &mut plan.topics };
-            list.extend(topics.map(|config| config.name.clone()));
         }
         plan.is_registered = registered.iter().any(|other| other.name == broker);
         plan.is_known |= plan.is_registered;
-        if let Some(view) = self.catalog().await.filter(|view| view.absent().any(|name| name == broker)) {
+        plan.sole_topics = own_topics.iter().map(|it| it.name.clone()).filter(|it| !plan.topics.contains(it)).collect();
+        if let Some(view) = self.catalog().await.filter(|view| view.members().any(|name| name == broker)) {
             plan.is_known = true;
-            if view.owner() == broker { view.successor(None) } else { view.owner_address() }?;
+            if !plan.is_registered {
+                if view.owner() == broker { view.successor(None) } else { view.owner_address() }?;
+            }
+            let rows = self.cmd.catalog_rows(&view, Some((Kind::Broker, broker))).await?;
+            let values = |kind| rows.iter().filter(move |row| row.kind == kind).filter_map(|row| row.value(broker));
+            own_topics = values(Kind::Topic).filter_map(Text::to_topic).collect();
+            plan.groups = values(Kind::Group).flat_map(|value| GroupConfig::decode(value.0.as_bytes())).collect();
         }
-        plan.sole_topics = own_topics.difference(&plan.topics).cloned().collect();
+        let cluster_of = |name: &str| registered.iter().find(|it| it.name == name).map(|it| &it.cluster);
+        others.retain(|(host, _)| !plan.is_registered || cluster_of(&host.name) == cluster_of(broker));
+        plan.new_placements = self.place_topics(own_topics, others).await?;
         plan.abandoned = match self.broker(broker).filter(|_| plan.is_registered) {
             Some(master) if self.drain_status(master, &[]).await?.is_some() => Some(self.obligations(master).await?),
             Some(_) => None,
             // A renamed broker still has the system topic with its former name.
             None => (plan.topics.contains(broker) || self.is_retired(broker).await?).then(Vec::new),
         };
+        plan.topics.extend(plan.new_placements.iter().map(|(topic, _)| topic.name.clone()));
         plan.losses = losses(&plan);
         Ok(plan)
+    }
+
+    /// Chooses an active broker for each of `topics` that the `others` lack, or have only as read-only.
+    async fn place_topics(
+        &self,
+        topics: Vec<TopicConfig>,
+        others: Vec<(&Broker, OrdMap<String, TopicConfig>)>,
+    ) -> Result<Vec<(TopicConfig, Broker)>> {
+        let mut active = Vec::new();
+        for other in others.iter().filter(|_| !topics.is_empty()) {
+            let status = self.drain_status(other.0, &[]).await?;
+            active.extend(status.is_none_or(|status| status.state == DrainState::Active).then_some(other));
+        }
+        let place = |mut topic: TopicConfig| {
+            if others
+                .iter()
+                .filter_map(|(_, all)| all.get(&topic.name))
+                .any(|copy| topic.perm & !copy.perm & WRITE == 0)
+            {
+                return None;
+            }
+            if let Some((host, copy)) = active.iter().find_map(|(host, all)| Some((*host, all.get(&topic.name)?))) {
+                return Some((
+                    TopicConfig { perm: copy.perm | WRITE, attributes: Vec::new(), ..copy.clone() },
+                    host.clone(),
+                ));
+            }
+            let name = dedup_broker(active.iter().map(|(host, _)| &host.name), java_hash(&topic.name))?;
+            topic.attributes.retain(|(name, _)| name != LITE_SINCE && name != KEYS_MOVING);
+            Some((topic, self.broker(name)?.clone()))
+        };
+        Ok(topics.into_iter().filter_map(place).collect())
     }
 
     /// Returns the master of a registered broker, which must be draining to be retired.
@@ -149,6 +200,17 @@ impl Cluster {
 
     /// Retires a broker. `on_progress` gets the number of topics that are done.
     pub async fn retire(&self, plan: &Retirement, now: Unix, on_progress: impl Fn(usize)) {
+        self.on_each(async |broker| {
+            let mut topics = plan.new_placements.iter().filter(|(_, target)| target == broker).peekable();
+            if topics.peek().is_some() {
+                self.copy_groups(&plan.groups, broker).await?;
+            }
+            for (config, _) in topics {
+                self.change(broker, &Request::UpdateTopic { config: config.clone() }).await?;
+            }
+            Ok(())
+        })
+        .await;
         for (done, topic) in (1..).zip(&plan.topics) {
             let entries = stamp_brokers(self.replaced(topic).await, [&*plan.broker], now);
             self.record_replaced(topic, &entries).await;

@@ -193,16 +193,7 @@ impl<H: DrainHost> Drain<'_, H> {
         let mut groups = self.cluster.group_configs(&survey.source.broker).await?;
         groups.retain(|group| !is_system_group(&group.name));
         for target in survey.targets() {
-            let existing = self.cluster.group_configs(&target.broker).await?;
-            for group in &groups {
-                // A consumer's heartbeat creates a group with the default settings.
-                let before = existing.iter().find(|other| other.name == group.name);
-                if before.is_none_or(|before| {
-                    group.consume_enable && before != group && *before == GroupConfig::new(&group.name)
-                }) {
-                    self.cluster.put_group(&target.broker, before, group).await?;
-                }
-            }
+            self.cluster.copy_groups(&groups, &target.broker).await?;
         }
         for topic in survey.sole_topics() {
             self.copy_topic(topic, &survey.target(&topic.name)?.broker).await?;
@@ -290,6 +281,21 @@ impl<H: DrainHost> Drain<'_, H> {
 }
 
 impl Cluster {
+    /// Gives `target` the groups of a leaving broker, unless it has its own settings for them.
+    pub(super) async fn copy_groups(&self, groups: &[GroupConfig], target: &Broker) -> Result<()> {
+        let existing = self.group_configs(target).await?;
+        for group in groups {
+            // A consumer's heartbeat creates a group with the default settings.
+            let before = existing.iter().find(|other| other.name == group.name);
+            if before.is_none_or(|before| {
+                group.consume_enable && before != group && *before == GroupConfig::new(&group.name)
+            }) {
+                self.put_group(target, before, group).await?;
+            }
+        }
+        Ok(())
+    }
+
     pub(super) async fn run_drain_step(&self, broker: &Broker, step: &DrainStep) -> Result<AdminResponse> {
         self.request(broker, &Request::Admin(Admin::DrainStep { step: Body(&step.encode()) })).await
     }

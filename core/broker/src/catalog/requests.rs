@@ -15,6 +15,7 @@ use skylark_core::prelude::*;
 use skylark_core::settings;
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::body::catalog::{CatalogFile, CatalogStatus, Head, Holder, Kind, RETIRED, Row, STORES, Text};
+use skylark_core::wire::body::placement::WRITE;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::frame::Frames;
 use skylark_core::wire::reply::{Refusal, Reply};
@@ -104,7 +105,9 @@ impl<S: Store> Broker<S> {
     fn visible_rows(&self, kind: &str, name: Option<&str>) -> Vec<u8> {
         let catalog = &self.tables.catalog;
         let mut rows: Vec<Arc<Row>> = if let Some(name) = name {
-            Kind::parse(kind).and_then(|kind| catalog.get(kind, name)).cloned().into_iter().collect()
+            let row = Kind::parse(kind).and_then(|kind| catalog.get(kind, name));
+            let candidates = row.filter(|row| row.kind == Kind::Broker).into_iter().flat_map(|_| catalog.all_rows());
+            row.into_iter().chain(candidates.filter(|row| depends_on(row, name))).cloned().collect()
         } else {
             let mut bytes = 0;
             let fits = |row: &&Arc<Row>| {
@@ -306,6 +309,17 @@ impl<S: Store> Broker<S> {
 
 const NO_CREDENTIALS: &str =
     "a broker with authentication needs innerClientAuthenticationCredentials for the catalog; set them on all servers";
+
+/// Returns whether no broker but `broker` has a group's settings, or accepts a topic's messages.
+fn depends_on(row: &Row, broker: &str) -> bool {
+    let Some(own) = row.entry(broker).and(row.value(broker)) else { return false };
+    let mut others = row.hosts().filter(|(host, _)| *host != broker).map(|(_, value)| value);
+    match row.kind {
+        Kind::Topic => others.all(|value| value.to_topic().is_none_or(|topic| topic.perm & WRITE == 0)),
+        Kind::Group => row.definition.as_ref() != Some(own) && others.all(|value| value != own),
+        _ => false,
+    }
+}
 
 /// A group that only some brokers have created automatically behaves the same on all of them. `brokerPermission` stays
 /// an override after a broker has returned to service.

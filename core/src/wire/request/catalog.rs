@@ -20,7 +20,8 @@ family! {
             /// broker's own users, groups and settings.
             min_version: Option<i64> = "minVersion",
         },
-        /// Gets one row, or else the rows with overrides, without the values of users (code 190025).
+        /// Gets one row, or else the rows with overrides, without the values of users (code 190025). A broker's row
+        /// is followed by the topics and groups that depend on that broker.
         Rows = GET_CATALOG_ROWS {
             kind: &'a str = "kind" or "",
             name: Option<&'a str> = "name",

@@ -70,11 +70,14 @@ impl Retire {
             };
             cluster.retire(&plan, Unix(now_ms()), show_progress).await;
         }
+        let placements =
+            plan.new_placements.iter().map(|(topic, to)| json!({ "topic": topic.name, "broker": to.name }));
         let json = json!({
             "broker": broker,
             "dryRun": dry_run,
             "known": plan.is_known,
             "topics": Vec::from_iter(&plan.topics),
+            "newPlacements": placements.collect::<Vec<_>>(),
             "offlineEdges": offline,
             "abandoned": plan.abandoned.as_deref().map(obligations_json),
             "history": plan.history.as_deref().map(history_json),
@@ -114,6 +117,9 @@ fn describe(plan: &Retirement, offline: &[&str]) -> String {
     if !plan.sole_topics.is_empty() {
         sentences.push(format!("No other broker has these topics: {}.", plan.sole_topics.join(", ")));
     }
+    for (topic, target) in &plan.new_placements {
+        sentences.push(format!("Topic {} continues on {}, without those messages.", topic.name, target.name));
+    }
     if !plan.is_known {
         sentences.push("No NameServer remembers this broker, so check the name.".into());
     }
@@ -121,6 +127,8 @@ fn describe(plan: &Retirement, offline: &[&str]) -> String {
         let parents = plan.lite_parents.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
         sentences.push(format!("The lite topics of {parents} start empty on another broker."));
     }
-    sentences.push("If a bridged topic was only on this broker, create it afterward and repeat the command.".into());
+    if plan.new_placements.is_empty() {
+        sentences.push("If a topic was only on this broker, create it afterward and repeat the command.".into());
+    }
     sentences.join(" ")
 }
