@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use skylark_tests::{Cluster, Server, binary, reserve_address, wait_for};
 
-use crate::catalog::{INNER, Operator, two_brokers};
+use crate::catalog::{INNER, Operator, signs_in, two_brokers};
 use crate::cli_status::{run_ok, topics_and_groups, wait_for_status};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
@@ -191,4 +191,28 @@ fn retiring_a_lost_broker_keeps_the_topics_that_only_it_had() {
         let outcome = operator.run(line);
         assert!(outcome.stdout.contains(text), "{outcome:?}");
     }
+}
+
+#[test]
+fn printed_remedy_completes_a_change_of_a_user_that_reached_one_broker() {
+    let (cluster, operator) = two_brokers();
+    let run_remedy = |kinds: &[&str]| {
+        let remedy = wait_for_status(&operator.0, INNER, 3, kinds)["problems"][0]["remedy"].take();
+        operator.run(remedy.as_str().and_then(|it| it.rsplit_once("run: skylark ")).expect("a command").1);
+        wait_for_status(&operator.0, INNER, 0, &[]);
+    };
+    let (first, second) = (&cluster.node(0).broker, &cluster.node(1).broker);
+    let accepted = || [&operator.0, first, second].map(|address| signs_in(address, "app", "second"));
+    operator.run(&format!("admin updateUser -u app -p second -b {first}"));
+    run_remedy(&["users-differ"]);
+    assert_eq!(accepted(), [true; 3]);
+
+    operator.run(&format!("admin deleteUser -u app --yes -b {first}"));
+    operator.settled(3);
+    let new = cluster.start_broker("new", "");
+    operator.settled(4);
+    assert_eq!((accepted(), signs_in(&new.broker, "app", "second")), ([true, false, true], false));
+    assert_eq!(operator.try_run("catalog unify user app --from new").code, 1);
+    run_remedy(&["users-missing"; 2]);
+    assert_eq!(accepted(), [false; 3]);
 }

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use skylark_core::ordered::OrdMap;
 use skylark_core::wire::body::BrokerData;
-use skylark_core::wire::body::catalog::{Kind, Row};
+use skylark_core::wire::body::catalog::{Kind, PASSWORDS_DIFFER, Row};
 
 use super::differences::{CHANGE_DELAY, servers_by_cluster};
 use super::survey::{Namesrv, ReplicaSet};
 use super::{Health, Problem, abbreviate};
-use crate::operator::{CatalogCopy, Server, join_all};
+use crate::operator::{CatalogCopy, Difference, Server, join_all};
 use crate::{CatalogView, Invocation};
 
 pub struct CatalogSurvey {
@@ -90,15 +90,21 @@ pub fn check(CatalogSurvey { view, copies, overrides }: &CatalogSurvey, problems
     // Another problem names the cause.
     if view.owner_address().is_err() {
         let message = format!("{}, which owns the catalog, has no master, so cluster-wide changes fail", view.owner());
-        note("catalog-owner-down", message, "start it, or run: skylark catalog move BROKER");
+        let other = view.successor(None).map(|name| format!(", or run: skylark catalog move {}", shell_word(name)));
+        note("catalog-owner-down", message, &format!("start it{}", other.unwrap_or_default()));
     }
     match overrides {
         Ok(rows) => {
             // The comparison describes topics and groups in detail, but cannot see passwords and revocations.
             let rows = rows.iter().filter(|row| matches!(row.kind, Kind::User | Kind::Setting));
-            let lines: Vec<_> = rows.map(|row| describe_override(row)).collect();
-            if !lines.is_empty() {
-                note("catalog-overrides", abbreviate(&lines), OVERRIDE_REMEDY);
+            let (faults, others): (Vec<_>, Vec<_>) = rows.partition(|row| has_different_passwords(row));
+            for (kind, rows, health) in
+                [("users-differ", faults, Health::Degraded), ("catalog-overrides", others, Health::Healthy)]
+            {
+                let Some(first) = rows.first() else { continue };
+                let lines: Vec<_> = rows.iter().map(|row| describe_override(row)).collect();
+                let problem = Problem::degraded(kind, &view.cluster, abbreviate(&lines), override_remedy(view, first));
+                problems.push(problem.with_health(health));
             }
         }
         Err(_) if view.owner_address().is_err() => {}
@@ -108,7 +114,59 @@ pub fn check(CatalogSurvey { view, copies, overrides }: &CatalogSurvey, problems
     }
 }
 
-pub const OVERRIDE_REMEDY: &str = "unless this is deliberate, run `skylark catalog unify KIND NAME --from BROKER`, or `skylark topic update` for a topic";
+impl CatalogSurvey {
+    /// Returns the remedy for a difference between servers.
+    pub(super) fn remedy(&self, Difference { kind, name, .. }: &Difference) -> String {
+        let kind = Kind::parse(kind.name()).unwrap_or_default();
+        let row = self.overrides.iter().flatten().find(|row| row.kind == kind && row.name == *name);
+        override_remedy(&self.view, row.map_or(&Row::new(kind, name), |row| row))
+    }
+}
+
+/// Returns the commands that make an item the same on all brokers.
+pub fn override_remedy(view: &CatalogView, row: &Row) -> String {
+    let (kind, name) = (row.kind.name(), shell_word(&row.name));
+    if row.kind == Kind::Topic {
+        return format!(
+            "unless this is deliberate, update the topic on all brokers; to compare them, run: skylark topic describe {name}"
+        );
+    }
+    if row.kind == Kind::Setting && row.name == "brokerPermission" {
+        return "to return all brokers to service, run: skylark admin updateBrokerConfig -k brokerPermission -v 6"
+            .into();
+    }
+    let unify = |broker: &str| format!("skylark catalog unify {kind} {name} --from {}", shell_word(broker));
+    let hosts = view.members().filter(|broker| row.value(broker).is_some());
+    let latest = hosts.max_by_key(|broker| row.entry(broker).map(|entry| (!entry.inherits, entry.report)));
+    let latest = latest.unwrap_or(view.owner());
+    let keep = unify(latest);
+    let unchanged = view
+        .members()
+        .find(|it| *it != latest && row.definition.is_some() && row.entry(it).is_none_or(|entry| entry.inherits));
+    match row.deletions().next().filter(|_| row.kind == Kind::User) {
+        Some(entry) => {
+            format!("to restore the user, run `{keep}`; to delete it everywhere, run: {}", unify(&entry.broker))
+        }
+        None if has_different_passwords(row) => format!("to use the latest password everywhere, run: {keep}"),
+        None => match unchanged {
+            Some(other) => format!(
+                "to give all brokers the {kind} of {latest}, run `{keep}`; to undo its change, run: {}",
+                unify(other)
+            ),
+            None => format!("only if all brokers should get the {kind} of {latest}, run: {keep}"),
+        },
+    }
+}
+
+/// Quotes `text` for a POSIX shell if necessary. A username can have any visible character.
+pub(super) fn shell_word(text: &str) -> String {
+    let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"%+-.@_".contains(&byte));
+    if is_plain { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
+fn has_different_passwords(row: &Row) -> bool {
+    row.kind == Kind::User && row.hosts().any(|(_, value)| &*value.0 == PASSWORDS_DIFFER)
+}
 
 pub fn describe_override(row: &Row) -> String {
     let places = row.overrides().map(|entry| match &entry.value {
@@ -116,6 +174,11 @@ pub fn describe_override(row: &Row) -> String {
         Some(_) => format!("has its own settings on {}", entry.broker),
         None => format!("is missing on {}", entry.broker),
     });
-    let rest = if row.definition.is_none() { ", and other brokers do not get it" } else { "" };
+    let rest = match row.deletions().next().filter(|_| row.kind == Kind::User) {
+        _ if has_different_passwords(row) => ", so its password differs between brokers".into(),
+        _ if row.definition.is_some() => String::new(),
+        Some(entry) => format!(", but was deleted on {}", entry.broker),
+        None => ", and other brokers do not get it".into(),
+    };
     format!("{} {} {}{rest}", row.kind.name(), row.name, places.collect::<Vec<_>>().join(", and "))
 }

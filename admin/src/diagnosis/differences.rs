@@ -5,10 +5,11 @@ use std::time::Duration;
 use skylark_core::ordered::OrdMap;
 use skylark_core::wire::codes::Code;
 
+use super::catalog::{CatalogSurvey, shell_word};
 use super::survey::{Namesrv, ReplicaSet};
-use super::{Health, OVERRIDE_REMEDY, Problem, abbreviate};
+use super::{Health, Problem, abbreviate};
 use crate::CommandError::Refused;
-use crate::operator::{Comparison, ObjectKind, Server};
+use crate::operator::{Comparison, Difference, ObjectKind, Server};
 use crate::{Invocation, pluralize};
 
 /// Time for a change that is in progress to reach every server.
@@ -46,13 +47,16 @@ pub fn servers_by_cluster<'a>(namesrvs: &[Namesrv], sets: &'a [ReplicaSet]) -> O
     clusters
 }
 
-pub fn check(cluster: &str, comparison: &Comparison, has_catalog: bool, problems: &mut Vec<Problem>) {
-    let remedy = if has_catalog { OVERRIDE_REMEDY } else { REMEDY };
-    check_missing_users(comparison, remedy, problems);
+pub fn check(cluster: &str, comparison: &Comparison, catalog: Option<&CatalogSurvey>, problems: &mut Vec<Problem>) {
+    let remedy = |first: &Difference| catalog.map_or_else(|| REMEDY.into(), |catalog| catalog.remedy(first));
+    check_missing_users(comparison, &remedy, problems);
     if !comparison.paused_topics.is_empty() {
         let topics: Vec<_> = comparison.paused_topics.iter().cloned().collect();
         let message = format!("keyed sends are paused while keys move to other queues: {}", abbreviate(&topics));
-        let remedy = "if the command that moves them was interrupted, repeat it, or run: skylark topic update TOPIC --attribute keys.moving=";
+        let remedy = format!(
+            "if the command that moves them was interrupted, repeat it, or run: skylark topic update {} --attribute keys.moving=",
+            shell_word(&topics[0])
+        );
         problems.push(Problem::degraded("keys-paused", cluster, message, remedy));
     }
     for (object, kind) in
@@ -61,29 +65,29 @@ pub fn check(cluster: &str, comparison: &Comparison, has_catalog: bool, problems
         for (is_fault, health) in [(true, Health::Degraded), (false, Health::Healthy)] {
             let found = comparison.differences.iter().filter(|it| (it.kind, it.is_fault) == (object, is_fault));
             let mut found = found.filter(|difference| !is_fault || difference.missing_on().is_none());
+            let Some(first) = found.clone().next() else { continue };
             let mut lines: Vec<_> = found.by_ref().take(MAX_LISTED).map(ToString::to_string).collect();
             if let rest @ 1.. = found.count() {
                 lines.push(format!("--json lists {rest} more"));
             }
-            if !lines.is_empty() {
-                problems.push(Problem::degraded(kind, cluster, lines.join("; "), remedy).with_health(health));
-            }
+            problems.push(Problem::degraded(kind, cluster, lines.join("; "), remedy(first)).with_health(health));
         }
         problems.extend(not_compared(cluster, comparison, object));
     }
 }
 
-fn check_missing_users(comparison: &Comparison, remedy: &str, problems: &mut Vec<Problem>) {
-    let mut by_server: OrdMap<&str, Vec<String>> = OrdMap::new();
+fn check_missing_users(comparison: &Comparison, remedy: &dyn Fn(&Difference) -> String, problems: &mut Vec<Problem>) {
+    let mut by_server: OrdMap<&str, Vec<&Difference>> = OrdMap::new();
     for difference in comparison.differences.iter().filter(|difference| difference.is_fault) {
         for server in difference.missing_on().unwrap_or_default() {
-            by_server.entry(server).or_default().push(difference.name.clone());
+            by_server.entry(server).or_default().push(difference);
         }
     }
-    for (server, users) in by_server {
+    for (server, missing) in by_server {
+        let users: Vec<_> = missing.iter().map(|difference| difference.name.clone()).collect();
         let count = pluralize(users.len(), "user");
         let message = format!("{server} lacks {count} that another server has: {}", abbreviate(&users));
-        problems.push(Problem::degraded("users-missing", server, message, remedy));
+        problems.push(Problem::degraded("users-missing", server, message, remedy(missing[0])));
     }
 }
 

@@ -22,7 +22,7 @@ mod tests;
 use self::replication::RaftGroup;
 use self::servers::{check_broker, check_clusters, check_namesrvs};
 use self::survey::{Broker, Survey};
-pub use catalog::{OVERRIDE_REMEDY, describe_override};
+pub use catalog::{describe_override, override_remedy};
 pub use group::{Cause, GroupDiagnosis};
 pub use probe::Failure;
 pub use problem::{Health, Problem};
@@ -70,7 +70,7 @@ pub fn diagnose(survey: &Survey) -> Diagnosis {
         if problems.iter().any(|problem| problem.kind == "draining") {
             comparison.differences.retain(|difference| difference.property != "perm");
         }
-        differences::check(cluster, &comparison, survey.catalogs.contains_key(cluster), &mut problems);
+        differences::check(cluster, &comparison, survey.catalogs.get(cluster), &mut problems);
     }
     for found in survey.catalogs.values() {
         catalog::check(found, &mut problems);

@@ -178,6 +178,11 @@ impl Users {
         Some(Text::from_bytes(&users.encode()))
     }
 
+    /// Returns whether the user `name` has the same password in both tables.
+    pub fn has_same_password(&self, other: &Self, name: &str) -> bool {
+        self.get(name).map(|user| &user.secret) == other.get(name).map(|user| &user.secret)
+    }
+
     pub fn is_super(&self, name: &str) -> bool {
         self.get(name).is_some_and(|user| user.is_super)
     }

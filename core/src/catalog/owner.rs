@@ -77,6 +77,15 @@ impl Catalog {
         if item.kind == Kind::Broker {
             draft.definition.clone_from(&value);
         }
+        // The other members keep a user that one has deleted, but a new broker must not get it.
+        if item.kind == Kind::User
+            && value.is_none()
+            && let Some(user) = draft.definition.take()
+        {
+            for name in self.brokers() {
+                draft.values.entry(name.into()).or_insert_with(|| Some(user.clone()));
+            }
+        }
         draft.values.insert(report.broker.clone(), value);
         draft.report = Some((report.broker.clone(), report.number));
         Some(draft)

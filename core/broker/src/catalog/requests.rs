@@ -14,7 +14,9 @@ use skylark_core::ids::Call;
 use skylark_core::prelude::*;
 use skylark_core::settings;
 use skylark_core::wire::body::GroupConfig;
-use skylark_core::wire::body::catalog::{CatalogFile, CatalogStatus, Head, Holder, Kind, RETIRED, Row, STORES, Text};
+use skylark_core::wire::body::catalog::{
+    CatalogFile, CatalogStatus, Head, Holder, Kind, PASSWORDS_DIFFER, RETIRED, Row, STORES, Text,
+};
 use skylark_core::wire::body::placement::WRITE;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::frame::Frames;
@@ -101,7 +103,7 @@ impl<S: Store> Broker<S> {
         self.tables.catalog.version() >= version && (self.is_slave() || is_reported && self.is_catalog_committed())
     }
 
-    /// Encodes one row, or a page of the rows with overrides. The value of a user is replaced by an empty text (SEC-13).
+    /// Encodes one row, or a page of the rows with overrides. The value of a user is hidden (SEC-13).
     fn visible_rows(&self, kind: &str, name: Option<&str>) -> Vec<u8> {
         let catalog = &self.tables.catalog;
         let mut rows: Vec<Arc<Row>> = if let Some(name) = name {
@@ -117,8 +119,11 @@ impl<S: Store> Broker<S> {
             catalog.all_rows().filter(|row| has_notable_override(row)).take_while(fits).cloned().collect()
         };
         for row in rows.iter_mut().filter(|row| row.kind == Kind::User).map(Arc::make_mut) {
+            let users: Vec<_> =
+                catalog.brokers().filter_map(|it| row.value(it)).map(|it| Users::from_value(Some(it))).collect();
+            let agree = users.iter().all(|user| user.has_same_password(&users[0], &row.name));
             let values = row.entries.iter_mut().flat_map(|entry| &mut entry.value).chain(&mut row.definition);
-            values.for_each(|value| *value = "".into());
+            values.for_each(|value| *value = if agree { "" } else { PASSWORDS_DIFFER }.into());
         }
         CatalogFile { head: catalog.head().clone(), rows, ..CatalogFile::default() }.encode()
     }
@@ -255,12 +260,14 @@ impl<S: Store> Broker<S> {
         let kind = Kind::parse(kind).filter(|kind| matches!(kind, Kind::User | Kind::Group | Kind::Setting));
         let (kind, catalog) = (kind.ok_or_else(invalid_value)?, &self.tables.catalog);
         let row = catalog.get(kind, name).filter(|_| catalog.brokers().any(|known| known == broker));
-        let value = row.and_then(|row| row.value(broker)).ok_or_else(|| {
+        // Deleting a group deletes messages, so only `skylark group delete` spreads that.
+        let has_deleted = |row: &Row| kind == Kind::User && row.deletions().any(|entry| entry.broker == broker);
+        let row = row.filter(|row| row.value(broker).is_some() || has_deleted(row)).ok_or_else(|| {
             let (broker, kind, name) = (broker.escape_debug(), kind.name(), name.escape_debug());
             illegal(format!("the catalog has no {kind} {name} on {broker}; see `skylark catalog show`"))
         })?;
         let mut draft = catalog.draft(kind, name);
-        draft.set_all(Some(value));
+        draft.set_all(row.value(broker));
         self.write_catalog(draft)
     }
 

@@ -17,6 +17,9 @@ pub const RETIRED: &str = "retired";
 /// kind, but they pass this one on and ignore it, because it has the name of a system topic.
 pub const STORES: &str = "rmq_sys_STORES";
 
+/// The text that an admin tool gets in place of a user's values if those have different passwords. Otherwise the text is empty.
+pub const PASSWORDS_DIFFER: &str = "passwords differ";
+
 /// The number of ranges in [`Holder::reports`] beyond which the two oldest are joined.
 const MAX_REPORT_RANGES: usize = 8;
 
@@ -256,6 +259,11 @@ impl Row {
     /// Returns the entries whose value differs from the definition. A broker without a topic is not an override.
     pub fn overrides(&self) -> impl Iterator<Item = &Entry> {
         self.entries.iter().filter(|entry| !entry.inherits && (entry.value.is_some() || !self.kind.is_placed()))
+    }
+
+    /// Returns the entries of the brokers that have deleted the item themselves.
+    pub fn deletions(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(|entry| entry.report > 0 && self.value(&entry.broker).is_none())
     }
 
     /// Returns whether no broker has the item.

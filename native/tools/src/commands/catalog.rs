@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use skylark_admin::CatalogView;
-use skylark_admin::diagnosis::{OVERRIDE_REMEDY, describe_override};
+use skylark_admin::diagnosis::{describe_override, override_remedy};
 use skylark_admin::operator::{CatalogCopy, Difference};
 use skylark_core::wire::body::catalog::Row;
 
@@ -185,9 +185,7 @@ async fn show(scope: &Scope, cluster: &Cluster) -> Result<(), CommandError> {
         table.print();
         for row in &overrides {
             print_sentence(&format!("Override: {}", describe_override(row)));
-        }
-        if !overrides.is_empty() {
-            print_sentence(&format!("Remedy: {OVERRIDE_REMEDY}"));
+            print_sentence(&format!("Remedy: {}", override_remedy(&view, row)));
         }
     })
 }
