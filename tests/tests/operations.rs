@@ -216,3 +216,20 @@ fn printed_remedy_completes_a_change_of_a_user_that_reached_one_broker() {
     run_remedy(&["users-missing"; 2]);
     assert_eq!(accepted(), [false; 3]);
 }
+
+#[test]
+fn moving_keys_warns_of_apache_producers_and_status_reports_their_pause() {
+    const HEART_BEAT: i32 = 34;
+    let cluster = Cluster::builder().combined().start();
+    let (namesrv, mut java) = (&cluster.namesrv.namesrv, cluster.namesrv.connect());
+    run_ok(namesrv, "topic create orders --type FIFO --queues 1");
+    let warns =
+        |flag| run_ok(namesrv, &format!("topic update orders --queues 2 --keep-order {flag}")).stderr.contains("45 s");
+    assert!(!warns("--dry-run"));
+    let heartbeat = br#"{"clientID":"shop","producerDataSet":[{"groupName":"shop"}]}"#;
+    java.call(HEART_BEAT, &[], heartbeat).expect("a response");
+    assert!(warns("--dry-run") && warns("--yes"));
+    wait_for_status(namesrv, "", 0, &[]);
+    assert!(java.send("orders", 0, "", b"x").expect("a response").is_err());
+    wait_for_status(namesrv, "", 3, &["keys-paused"]);
+}

@@ -161,6 +161,10 @@ pub(super) fn check_broker(set: &ReplicaSet, broker: &Broker, problems: &mut Vec
         let (fault, remedy) = client.split_once("; ").unwrap_or((client, ""));
         report("client-unserved", &format!("cannot serve {fault}"), remedy);
     }
+    if let Some(topics) = details.statistic::<String>("pausedTopics") {
+        let fault = format!("refuses the keyed sends of Apache's clients, whose routes may be outdated: {topics}");
+        report("keys-paused", &fault, "wait; the refusals end 45 s after the keys moved");
+    }
     if broker.is_master() && details.statistic::<String>("drainState").is_some() {
         let remedy =
             format!("if its command was interrupted, repeat it: skylark drain {name}, with --undo to keep the broker");

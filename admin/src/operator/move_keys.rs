@@ -8,8 +8,10 @@
 //! Invariant: the only state is the topic attribute [`KEYS_MOVING`], so repeating an interrupted change completes it.
 
 use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::topic_attributes::{TopicPolicy, TopicType};
 use skylark_core::wire::body::placement::{KEYS_MOVING, PAUSED, WRITE, format_key_queues, key_queues};
-use skylark_core::wire::body::{QueueData, TopicRoute};
+use skylark_core::wire::body::{BrokerData, QueueData, TopicRoute};
+use skylark_core::wire::request::{Admin, Request};
 use skylark_core::wire::types::TopicConfig;
 
 use super::retention::retains_dead_letters;
@@ -81,6 +83,27 @@ impl Cluster {
             route.queues.iter_mut().for_each(|queues| queues.perm |= WRITE);
         }
         !route.queues.is_empty() && !after.is_empty() && after != planned_queues(&route, &[])
+    }
+
+    /// Warns if moving the keys of `topics` in order would stop connected producers of Apache's.
+    pub async fn warn_of_paused_producers(&self, topics: &[&TopicConfig]) {
+        let is_ordered =
+            |it: &&&TopicConfig| it.order || TopicPolicy::of(&it.attributes).message_type == Some(TopicType::Fifo);
+        let names: Vec<_> = topics.iter().filter(is_ordered).map(|topic| &*topic.name).collect();
+        for address in self.registered.iter().filter_map(BrokerData::master).filter(|_| !names.is_empty()) {
+            let groups = self.cmd.request(address, &Request::Admin(Admin::Producers)).await.and_then(|it| it.json());
+            let has_only_skylark = groups.is_ok_and(|groups| {
+                let producers =
+                    groups["data"].as_object().into_iter().flatten().filter_map(|(_, list)| list.as_array());
+                producers.flatten().all(|producer| producer["language"] == "RUST")
+            });
+            if !has_only_skylark {
+                return self.cmd.note(format!(
+                    "warning: if Apache's clients send to {}, those sends fail during the pause and for 45 s after it",
+                    names.join(", ")
+                ));
+            }
+        }
     }
 
     /// Returns the application topics that can be on several brokers, which excludes those of type LITE, and the

@@ -67,6 +67,7 @@ impl<H: DrainHost> Drain<'_, H> {
         let sole = survey.sole_topics().map(|it| Ok((it.name.clone(), survey.target(&it.name)?.broker.name.clone())));
         survey.target("")?;
         let obligations = self.cluster.obligations(&survey.source.broker).await?;
+        self.cluster.warn_of_paused_producers(&survey.topics().filter(|it| is_writable(it)).collect::<Vec<_>>()).await;
         let mut history = self.cluster.histories(&survey.source.broker, survey.topics()).await?;
         history.retain_mut(|TopicHistory { topic, messages }| {
             let unread = obligations.iter().find(|it| it.kind == ObligationKind::Unread && it.topic == *topic);

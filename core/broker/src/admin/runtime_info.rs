@@ -64,6 +64,10 @@ impl<S: Store> Broker<S> {
         if !unserved.is_empty() {
             add("unservedClients", unserved);
         }
+        let paused = self.paused_topics();
+        if !paused.is_empty() {
+            add("pausedTopics", paused);
+        }
         if let Some(reason) = self.unhealthy_reason() {
             add("unreadyReason", reason.into());
         }

@@ -17,7 +17,7 @@ pub mod unserved;
 
 use skylark_core::auth::Principal;
 use skylark_core::ids::{ConnAddrs, ConnId};
-use skylark_core::ordered::OrdMap;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::prelude::*;
 
 use claims::QueueClaims;
@@ -44,6 +44,8 @@ pub struct Clients {
     pub quotas: Quotas,
     pub subjects: Subjects,
     pub unserved: unserved::Unserved,
+    /// The topics for which a move of keys has refused a producer that cannot prove its route.
+    pub paused_topics: OrdSet<String>,
     /// Forwarded requests that are waiting for a response.
     pub forwarded: Vec<ForwardedRequest>,
 }

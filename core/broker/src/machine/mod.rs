@@ -571,6 +571,7 @@ impl<S: Store> Machine for Broker<S> {
             self.scan_at = now.mono.plus_ms(SCAN_MS);
             self.expire_locks();
             self.expire_losses();
+            self.expire_paused_topics();
             self.observe_groups();
             self.log.dedup.expire(now.wall + -(self.config.dedup_window_ms as i64));
             drop(core::mem::take(&mut self.parked.dedup_loads));

@@ -38,9 +38,21 @@ impl<S: Store> Broker<S> {
         self.tables.topics.get(topic).is_some_and(|topic| now.0 < topic.policy.keys_moving_until)
     }
 
+    /// Returns the topics whose moved keys still make the broker refuse Apache's producers, separated by commas.
+    pub(crate) fn paused_topics(&self) -> String {
+        let paused = self.clients.paused_topics.iter().filter(|topic| self.is_moving_keys(self.now.wall, topic));
+        paused.map(String::as_str).collect::<Vec<_>>().join(", ")
+    }
+
+    pub(crate) fn expire_paused_topics(&mut self) {
+        let mut topics = core::mem::take(&mut self.clients.paused_topics);
+        topics.retain(|topic| self.is_moving_keys(self.now.wall, topic));
+        self.clients.paused_topics = topics;
+    }
+
     /// Checks a send to a topic whose keys are moving.
     #[cold]
-    pub(super) fn check_moving_keys(&self, send: &SendMessage<'_>) -> Result<(), Refusal> {
+    pub(super) fn check_moving_keys(&mut self, send: &SendMessage<'_>) -> Result<(), Refusal> {
         let Some(Topic { config, policy, .. }) = self.tables.topics.get(send.topic) else { return Ok(()) };
         let Some((_, value)) = config.attributes.iter().find(|(name, _)| name == KEYS_MOVING) else { return Ok(()) };
         let shares = value.split_once('@').map(|(queues, _)| parse_key_queues(queues));
@@ -67,6 +79,13 @@ impl<S: Store> Broker<S> {
             if send.batch { entries.all(|entry| is_allowed(entry.properties)) } else { is_allowed(send.properties) };
         if are_allowed {
             return Ok(());
+        }
+        if shares.is_some()
+            && send.attempt.is_none()
+            && (may_hide_key && properties::get(send.properties, SHARDING_KEY).is_none()
+                || send.default_topic.is_empty())
+        {
+            self.clients.paused_topics.insert(send.topic.into());
         }
         let reason = if shares.is_some() {
             "have moved to other queues, and the producer's route may be outdated; retry"

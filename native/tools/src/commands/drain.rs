@@ -66,6 +66,7 @@ impl Drain {
                 self.print_plan(&report);
             }
             warn_history(broker, &report.history);
+            print_notes(cluster.take_notes());
             if report.state != DrainState::Active && !report.history.is_empty() {
                 print_notes(vec![
                     "note: these counts include any messages that --move-unread has already moved".into(),

@@ -24,13 +24,16 @@ pub(super) struct KeepOrder {
 impl KeepOrder {
     /// Prints a warning and returns `true` if applying `plan` can reorder the messages of a key.
     pub(super) async fn warn(&self, cluster: &Cluster, plan: &[TopicUpdate]) -> bool {
-        let Some(topic) = plan.first().map(|update| &update.after.name).filter(|_| !self.keep_order) else {
+        let Some(TopicUpdate { after, .. }) = plan.first() else { return false };
+        let (topic, moves_keys) = (&after.name, cluster.moves_keys(plan).await);
+        if self.keep_order {
+            cluster.warn_of_paused_producers(moves_keys.then_some(after).as_slice()).await;
+            print_notes(cluster.take_notes());
             return false;
-        };
+        }
         if plan.iter().any(|update| has_paused_keys(&update.after)) {
             print_notes(vec![format!("warning: keyed sends to topic {topic} stay paused; --keep-order resumes them")]);
         }
-        let moves_keys = cluster.moves_keys(plan).await;
         if moves_keys {
             print_notes(vec![format!(
                 "warning: this change moves the sharding keys of topic {topic} to other queues, so a key's new messages \
