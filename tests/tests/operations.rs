@@ -233,3 +233,17 @@ fn moving_keys_warns_of_apache_producers_and_status_reports_their_pause() {
     assert!(java.send("orders", 0, "", b"x").expect("a response").is_err());
     wait_for_status(namesrv, "", 3, &["keys-paused"]);
 }
+
+#[test]
+fn commands_name_a_broker_that_is_down_in_text_and_in_json() {
+    let mut cluster = Cluster::builder().masters(2).start();
+    let operator = Operator(cluster.namesrv.namesrv.clone(), INNER);
+    wait_for_status(&operator.0, "--expect broker-0,broker-1", 0, &[]);
+    operator.run("topic create orders");
+    cluster.stop(1);
+    assert_eq!(operator.run("topic create partial --queues 2").stdout, "topic partial has 2 queues on broker-0\n");
+    let refused = operator.try_run("topic update orders --retention 12h --json");
+    assert!(
+        refused.code == 1 && refused.json()["complete"] == false && refused.json()["errors"][0]["server"] == "broker-1"
+    );
+}

@@ -245,7 +245,7 @@ impl Cluster {
     }
 
     /// Returns the known brokers that the selection would include if they were registered.
-    async fn absent_brokers(&self) -> Vec<String> {
+    pub async fn absent_brokers(&self) -> Vec<String> {
         let (mut names, cluster) = (self.hosts.clone(), self.cmd.get("clusterName"));
         // A route does not name the cluster of an absent broker.
         if self.is_whole && (names.is_empty() || cluster.is_some()) {

@@ -7,7 +7,7 @@ use skylark_admin::diagnosis::{describe_override, override_remedy};
 use skylark_admin::operator::{CatalogCopy, Difference};
 use skylark_core::wire::body::catalog::Row;
 
-use super::scope::{Cluster, Scope, broker_names, check_plan, print_sentence};
+use super::scope::{Cluster, Scope, broker_names, print_sentence};
 use crate::terminal::CommandError;
 use crate::terminal::confirm::Confirmation;
 use crate::terminal::table::{Cell, Table, Tone};
@@ -114,7 +114,7 @@ async fn create(scope: &Scope, cluster: &Cluster, broker: Option<&str>, dry_run:
             view.owner()
         )));
     }
-    check_plan(cluster, false)?;
+    scope.check_plan(cluster, false)?;
     cluster.check_catalog_support().await?;
     let names = broker_names(cluster);
     let sole = names.first().copied().filter(|_| names.len() == 1);

@@ -6,7 +6,7 @@ use skylark_admin::operator::EdgeState;
 use skylark_core::wire::body::bridge::BridgeStatus;
 use skylark_core::wire::body::edge::EdgeHealth;
 
-use super::scope::{Cluster, Scope, check_plan, not_found, print_notes, print_sentence};
+use super::scope::{Cluster, Scope, not_found, print_notes, print_sentence};
 use super::status::bridges;
 use crate::args::time;
 use crate::terminal::confirm::Confirmation;
@@ -147,7 +147,7 @@ impl Forget {
     async fn run(self) -> Result<(), CommandError> {
         let cluster = self.scope.discover(&[], None).await?;
         let mut edges = self.owner.select(&cluster, self.name.as_deref()).await?;
-        check_plan(&cluster, false)?;
+        self.scope.check_plan(&cluster, false)?;
         if let Some(before) = self.offline_for.map(|ms| time::now_ms().saturating_sub(ms)) {
             edges.retain(|state| state.edge.health == EdgeHealth::Offline && state.edge.last_contact_at <= before);
         }

@@ -7,7 +7,7 @@ use skylark_core::time::Unix;
 use skylark_core::wire::body::placement::{MAX_REPLACED_NAME, parse_replaced};
 
 use super::drain::{Progress, history_json, obligations_json, obligations_table, print_lost_history, warn_history};
-use super::scope::{Scope, check_plan, print_sentence};
+use super::scope::{Scope, print_sentence};
 use crate::args::time::now_ms;
 use crate::terminal::confirm::Confirmation;
 use crate::terminal::{CommandError, pluralize};
@@ -44,7 +44,7 @@ impl Retire {
         let (broker, dry_run) = (&self.broker, self.confirmation.dry_run);
         let cluster = self.scope.discover(&[], None).await?;
         let plan = cluster.plan_retirement(broker).await?;
-        check_plan(&cluster, false)?;
+        self.scope.check_plan(&cluster, false)?;
         if plan.is_registered && !dry_run {
             cluster.draining_master(&plan).await?;
         }

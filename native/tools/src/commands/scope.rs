@@ -87,6 +87,11 @@ impl Scope {
         }
         check_complete(cluster)
     }
+
+    /// Like [`check_plan`], but `--json` also prints the failures.
+    pub fn check_plan(&self, cluster: &Cluster, has_broker_flag: bool) -> Result<(), CommandError> {
+        check_plan(cluster, has_broker_flag).inspect_err(|_| drop(self.report(cluster, json!({}), || {})))
+    }
 }
 
 /// Parses the value of `--attribute`.

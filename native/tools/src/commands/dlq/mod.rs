@@ -308,7 +308,7 @@ impl Dismiss {
         let (group, dry_run) = (self.group.get(), self.confirmation.dry_run);
         let cluster = self.scope.discover(&self.brokers.names, None).await?;
         let queues = group_queues(&cluster, group).await?;
-        let selections = self.targets.select(&cluster, (group, "dismissed"), &queues, false).await?;
+        let selections = self.targets.select(&self.scope, &cluster, (group, "dismissed"), &queues, false).await?;
         let (selected, mut dismissed) = (selections.iter().map(Selection::count).sum(), 0);
         let effect = |count: u64| format!("{} of group {group}", pluralize(count, "dead letter"));
         if selected > 0 && !dry_run {
@@ -326,7 +326,8 @@ impl Resend {
         let group = self.group.get();
         let cluster = self.scope.discover(&self.brokers.names, None).await?;
         let queues = group_queues(&cluster, group).await?;
-        let selections = self.targets.select(&cluster, (group, "resent"), &queues, self.include_resent).await?;
+        let selections =
+            self.targets.select(&self.scope, &cluster, (group, "resent"), &queues, self.include_resent).await?;
         let selected: u64 = selections.iter().map(Selection::count).sum();
         let (dry_run, progress) = (self.confirmation.dry_run, ResendProgress::default());
         let effect = |count: u64| format!("{} to group {group}", pluralize(count, "dead letter"));

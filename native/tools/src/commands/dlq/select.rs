@@ -10,7 +10,7 @@ use skylark_core::time::Unix;
 
 use super::count;
 use crate::commands::query::parse_bound;
-use crate::commands::scope::{Cluster, check_plan, with_progress};
+use crate::commands::scope::{Cluster, Scope, with_progress};
 use crate::terminal::{CommandError, escape};
 
 #[derive(Debug, Args, Default, PartialEq)]
@@ -78,15 +78,16 @@ impl Targets {
     /// `verb` is the past participle of the change.
     pub(super) async fn select<'a>(
         &self,
+        scope: &Scope,
         cluster: &Cluster,
         (group, verb): (&str, &str),
         queues: &'a [DeadLetterQueue],
         include_resent: bool,
     ) -> Result<Vec<Selection<'a>>, CommandError> {
-        check_plan(cluster, true)?;
+        scope.check_plan(cluster, true)?;
         if self.id.is_empty() {
             let selections = self.filter.select(cluster, queues, include_resent).await?;
-            check_plan(cluster, true)?;
+            scope.check_plan(cluster, true)?;
             // The change proceeds without a broker that is down, but its result is incomplete.
             cluster.require_absent().await;
             return Ok(selections);
@@ -95,13 +96,13 @@ impl Targets {
         let (read, total) = (Cell::new(0), count(queues, true));
         let search = cluster.find_dead_letters(queues, &ids, include_resent, || read.set(read.get() + 1));
         let (selections, found) = with_progress(search, || format!("searched {} of {total}", read.get())).await;
-        check_plan(cluster, true)?;
+        scope.check_plan(cluster, true)?;
         let missing: Vec<_> = ids.difference(&found).map(String::as_str).collect();
         if missing.is_empty() {
             return Ok(selections);
         }
         cluster.require_absent().await;
-        check_plan(cluster, false)?;
+        scope.check_plan(cluster, false)?;
         let missing = missing.join(", ");
         Err(CommandError::Failed(escape::line(&format!(
             "group {group} has no dead letter with ID {missing}, so nothing was {verb}; see `skylark dlq list {group}`"

@@ -15,7 +15,7 @@ use skylark_core::wire::body::lite::LiteLag;
 use skylark_core::wire::light::LiteTopic;
 
 use super::scope::{
-    BrokerFilter, Cluster, Scope, broker_names, check_plan, not_found, parse_attribute, print_notes, print_sentence,
+    BrokerFilter, Cluster, Scope, broker_names, not_found, parse_attribute, print_notes, print_sentence,
 };
 use crate::args::delivery::{DeliverySettings, format_retry_policy};
 use crate::args::time;
@@ -281,7 +281,7 @@ impl Create {
         let cluster = self.scope.discover(&self.brokers.names, None).await?;
         let change = GroupChange { attributes: self.attribute.clone(), ..self.delivery.change() };
         let mut plan = cluster.plan_group_change(name, &change, true).await;
-        check_plan(&cluster, true)?;
+        self.scope.check_plan(&cluster, true)?;
         let lacks_attribute =
             |before: &GroupConfig| self.attribute.iter().any(|pair| !before.attributes.contains(pair));
         if plan.iter().filter_map(|update| update.before.as_ref()).any(lacks_attribute) {
@@ -317,7 +317,7 @@ impl Update {
         let name = self.group.get();
         let cluster = self.scope.discover(&self.brokers.names, None).await?;
         let plan = cluster.plan_group_change(name, &self.change(), false).await;
-        check_plan(&cluster, true)?;
+        self.scope.check_plan(&cluster, true)?;
         if plan.is_empty() {
             return Err(not_found(&cluster, "group", name));
         }
@@ -527,7 +527,7 @@ impl Reset {
         };
         cluster.warn_absent().await;
         let plan = cluster.plan_reset(&group, &topics, timestamp).await;
-        check_plan(&cluster, true)?;
+        self.scope.check_plan(&cluster, true)?;
         if let Some(topic) = self.topic.iter().find(|topic| plan.queues.iter().all(|queue| queue.topic != **topic)) {
             return Err(not_found(&cluster, "topic", topic));
         }
@@ -611,7 +611,7 @@ impl Delete {
                 "the bridge of group {name} is running, and would continue without its hold; stop the bridge first"
             ))));
         }
-        check_plan(&cluster, false)?;
+        self.scope.check_plan(&cluster, false)?;
         if !group.members.is_empty() {
             return Err(CommandError::Failed(escape::line(&format!(
                 "group {name} has {}, which would recreate it; stop the consumers first (see `skylark group describe {name}`)",

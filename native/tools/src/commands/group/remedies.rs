@@ -8,7 +8,7 @@ use skylark_core::wire::names::retried_topic;
 use skylark_core::wire::request::QueueRef;
 
 use super::{GroupName, find_group};
-use crate::commands::scope::{Scope, check_plan, print_sentence};
+use crate::commands::scope::{Scope, print_sentence};
 use crate::terminal::confirm::Confirmation;
 use crate::terminal::table::Table;
 use crate::terminal::{CommandError, escape, pluralize};
@@ -56,7 +56,7 @@ impl Skip {
         let (name, topic, id) = (self.group.get(), &*self.topic, self.queue);
         let cluster = self.scope.discover(std::slice::from_ref(&self.broker), None).await?;
         let group = find_group(&cluster, name).await?;
-        check_plan(&cluster, false)?;
+        self.scope.check_plan(&cluster, false)?;
         let missing = || {
             let what = self
                 .offset
@@ -103,7 +103,7 @@ impl Unsubscribe {
         let (name, topic) = (self.group.get(), &*self.topic);
         let cluster = self.scope.discover_all(&[], Some(topic)).await?;
         let group = find_group(&cluster, name).await?;
-        check_plan(&cluster, false)?;
+        self.scope.check_plan(&cluster, false)?;
         let refuse = |reason| Err(CommandError::Failed(escape::line(&format!("group {name} {reason}"))));
         if group.subscriptions.contains_key(topic) {
             return refuse(format!("has a consumer that subscribes to {topic}; stop it first"));

@@ -13,7 +13,7 @@ use super::keep_order::KeepOrder;
 use super::show::{config_json, format_attributes, format_perm, total_messages};
 use crate::args::name::TopicName;
 use crate::commands::scope::{
-    BrokerFilter, Cluster, Scope, broker_names, check_plan, not_found, parse_attribute, print_notes, print_sentence,
+    BrokerFilter, Cluster, Scope, broker_names, not_found, parse_attribute, print_notes, print_sentence,
 };
 use crate::terminal::confirm::{Confirmation, can_ask};
 use crate::terminal::table::{Cell, Table, Tone};
@@ -92,6 +92,7 @@ impl Change {
         let cluster = self.scope.discover(&self.brokers.names, None).await?;
         // Scripts rely on this command to succeed while a master is down.
         let has_skipped = !self.scope.json && cluster.skip_brokers_without_master();
+        let has_skipped = has_skipped || !cluster.absent_brokers().await.is_empty();
         let plan = cluster.plan_topic_change(topic, &self.change(), true).await;
         // Scripts have always been able to shrink a topic with this command, so only a terminal is asked.
         let confirmation = Confirmation { yes: self.confirmation.yes || !can_ask(), ..self.confirmation };
@@ -123,7 +124,7 @@ impl Change {
         let spreads = retains_dead_letters(topic, &change.attributes);
         let cluster = self.scope.discover(&self.brokers.names, (!spreads).then_some(topic)).await?;
         let plan = cluster.plan_topic_change(topic, &change, spreads).await;
-        check_plan(&cluster, true)?;
+        self.scope.check_plan(&cluster, true)?;
         if spreads && plan.iter().all(|update| update.before.is_none()) {
             return Err(CommandError::Failed(format!(
                 "topic {} not found; before a group's first dead letter, set the retention with `skylark topic create`",
@@ -243,7 +244,7 @@ impl Delete {
         let topic = self.topic.get();
         let cluster = self.scope.discover(&[], Some(topic)).await?;
         let (states, groups) = (cluster.topic(topic).await, cluster.topic_lag(topic).await);
-        check_plan(&cluster, false)?;
+        self.scope.check_plan(&cluster, false)?;
         // An interrupted deletion can leave only the route.
         if states.is_empty() && !cluster.has_route(topic).await {
             return Err(not_found(&cluster, "topic", topic));

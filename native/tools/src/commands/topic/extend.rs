@@ -7,7 +7,7 @@ use skylark_core::ordered::OrdSet;
 
 use super::keep_order::KeepOrder;
 use super::show::{config_json, format_attributes, format_perm};
-use crate::commands::scope::{Scope, check_plan, not_found, print_notes, print_sentence};
+use crate::commands::scope::{Scope, not_found, print_notes, print_sentence};
 use crate::terminal::confirm::{Confirmation, can_ask};
 use crate::terminal::table::{Cell, Table};
 use crate::terminal::{CommandError, escape, pluralize};
@@ -40,7 +40,7 @@ impl Extend {
             reorders |= self.keys.warn(&target, &plan).await;
             plans.push(plan);
         }
-        check_plan(&target, false)?;
+        self.scope.check_plan(&target, false)?;
         if reorders && can_ask() {
             self.confirmation.ask("This can reorder messages that have a sharding key.", &self.broker)?;
         }
@@ -58,7 +58,7 @@ impl Extend {
     async fn selected_topics(&self) -> Result<OrdSet<String>, CommandError> {
         let cluster = self.scope.discover(&[], None).await?;
         let extensible = cluster.extensible_topics().await?;
-        check_plan(&cluster, false)?;
+        self.scope.check_plan(&cluster, false)?;
         if self.all {
             let warn = |name| format!("warning: {name} is down, so the topics that only it has are skipped");
             print_notes(OrdSet::from_iter(cluster.departed_brokers().await).into_iter().map(warn).collect());

@@ -6,13 +6,14 @@ use clap::Args;
 use skylark_admin::operator::{KeyMove, TopicUpdate, has_paused_keys};
 use skylark_core::wire::body::placement::KEYS_MOVING;
 
-use crate::commands::scope::{Cluster, Scope, check_plan, print_notes};
+use crate::commands::scope::{Cluster, Scope, print_notes};
 use crate::terminal::CommandError;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-const HINT: &str = "Start any stopped consumer group, or skip its messages with `skylark group reset`. If you interrupt \
-    this command, repeat it, or end a pause with `skylark topic update TOPIC --attribute keys.moving=`.";
+const INTERRUPT_HINT: &str =
+    "If you interrupt this command, repeat it; `skylark status` shows any pause that it leaves.";
+const LAG_HINT: &str = "Start any stopped consumer group, or skip its messages with `skylark group reset`.";
 
 #[derive(Debug, Args)]
 pub(super) struct KeepOrder {
@@ -57,7 +58,7 @@ impl KeepOrder {
             }
             return Ok(updates);
         }
-        check_plan(cluster, false)?;
+        scope.check_plan(cluster, false)?;
         // The brokers that `--broker` excludes must pause too.
         let (whole, mut updates) = (scope.discover(&[], None).await?, plans.concat());
         whole.skip_brokers_without_master();
@@ -66,10 +67,17 @@ impl KeepOrder {
             return Err(CommandError::Failed(reason));
         }
         let mut last: Option<(Instant, Vec<bool>)> = None;
+        let mut lag_hint = Some(LAG_HINT);
         let wait = async |moves: &[KeyMove]| {
             let pauses: Vec<bool> = moves.iter().map(|it| it.is_paused).collect();
             if last.as_ref().is_none_or(|(at, shown)| at.elapsed() >= PROGRESS_INTERVAL || *shown != pauses) {
-                print_notes(moves.iter().map(ToString::to_string).chain(last.is_none().then(|| HINT.into())).collect());
+                let hint = match &last {
+                    None => Some(INTERRUPT_HINT),
+                    Some((_, shown)) => {
+                        lag_hint.take_if(|_| *shown == pauses && moves.iter().any(|it| !it.remaining.is_empty()))
+                    }
+                };
+                print_notes(moves.iter().map(ToString::to_string).chain(hint.map(String::from)).collect());
                 last = Some((Instant::now(), pauses));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
