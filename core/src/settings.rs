@@ -337,14 +337,16 @@ pub fn update<C: Clone>(
     for Property { key, value, .. } in properties(text) {
         let Some(setting) = find(settings, &key).filter(|setting| setting.live) else {
             let live: Vec<&str> = settings.iter().filter(|setting| setting.live).map(|setting| setting.key).collect();
+            let problem = match find(settings, &key) {
+                Some(_) => "cannot be changed at runtime; set it in the server's startup configuration",
+                None => {
+                    "is not a runtime setting; docs/reference/configuration.md lists Skylark's settings, and Apache's others have no effect"
+                }
+            };
             let key = key.escape_debug();
             return Err(Refusal::new(
                 Code::NO_PERMISSION,
-                format!(
-                    "setting [{key}] cannot be changed at runtime; set it in the server's startup configuration. \
-                     Settings that can change at runtime: {}",
-                    live.join(", ")
-                ),
+                format!("setting [{key}] {problem}. Settings that can change at runtime: {}", live.join(", ")),
             ));
         };
         (setting.set)(&mut updated, &value).map_err(|expected| {

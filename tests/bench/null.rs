@@ -133,6 +133,7 @@ pub(crate) fn serve(flushes: Option<&Path>) {
             queue_offset: 1000,
             unique_key: "7F00000100002A139A7C000000000000".into(),
             recall_handle: Box::default(),
+            trace_on: true,
             dedup: None,
         })
     };

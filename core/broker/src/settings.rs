@@ -3,6 +3,7 @@
 use skylark_core::config::{BrokerConfig, SETTINGS};
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::prelude::*;
+use skylark_core::record::properties;
 use skylark_core::record::raft_marker::RAFT_TOPIC;
 use skylark_core::settings;
 use skylark_core::settings::Property;
@@ -79,6 +80,9 @@ impl<S: Store> Broker<S> {
     /// Tells the driver and the NameServers that these settings have changed.
     pub(crate) fn announce_settings(&mut self, keys: Vec<&'static str>) {
         self.statistics.config_changes += keys.len() as i64;
+        if keys.contains(&"traceOn") {
+            self.defaults.default_properties = default_properties(&self.config);
+        }
         if keys.contains(&"brokerPermission") {
             self.links.request_full_registration(self.now.mono);
         }
@@ -86,4 +90,13 @@ impl<S: Store> Broker<S> {
             self.out.push_back(Output::Event(ServerEvent::SettingsChanged { keys }));
         }
     }
+}
+
+/// Returns the encoded properties that the broker adds to every message.
+pub(crate) fn default_properties(config: &BrokerConfig) -> String {
+    properties::encode([
+        (properties::MSG_REGION, "DefaultRegion"),
+        (properties::TRACE_ON, if config.trace_on { "true" } else { "false" }),
+        (properties::CLUSTER, &*config.cluster),
+    ])
 }

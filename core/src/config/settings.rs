@@ -50,6 +50,7 @@ crate::settings_with_tls! {
     "frontDoor" "front-door" live front_door = front_door() as format_optional, "HOST:PORT through which outside clients use the whole cluster.";
     "frontDoorListen" "" fixed front_door_listen = listen_address() as format_optional, "IP:PORT at which this broker accepts the front door's clients. If unset, the broker's IP address with the port of frontDoor.";
     "brokerPermission" "" live permission = number(0..=6), "Broker permission bits: 4 is read-only, 2 is write-only, and 6 is read-write. Without write permission, producers stop routing messages to this broker, but the broker still accepts direct sends, except to ordered topics.";
+    "traceOn" "" live trace_on = boolean(), "Whether clients that have tracing enabled record traces of this broker's new messages.";
 
     "storePathRootDir" "dir" fixed store_dir = path(), "Store directory; created if it does not exist.";
     "mappedFileSizeCommitLog" "segment-size" fixed segment_size = segment() as format_optional, "Log segment size, fixed when the store is created: a multiple of 64K up to 2G. A new store uses 1G by default, or about an eighth of maxLogBytes if that is less.";

@@ -23,7 +23,7 @@ const ID_BYTES: usize = 57;
 /// Maximum number of message ids in the response to a batch send.
 const MAX_IDS: usize = (MAX_HEADER - 1024) / ID_BYTES;
 
-/// The constant `MSG_REGION` and `TRACE_ON` fields that start every send response, in binary and in JSON form.
+/// The default `MSG_REGION` and `TRACE_ON` fields that start a send response, in binary and in JSON form.
 const REGION: [&[u8]; 2] = [
     b"\0\x0AMSG_REGION\0\0\0\x0DDefaultRegion\0\x08TRACE_ON\0\0\0\x04true",
     b",\"extFields\":{\"MSG_REGION\":\"DefaultRegion\",\"TRACE_ON\":\"true\"",
@@ -116,10 +116,14 @@ impl<'o> Writer<'o> {
         self.field(key, |out| if binary { out.extend_from_slice(value.as_bytes()) } else { json::escaped(out, value) });
     }
 
-    /// Writes the constant `MSG_REGION` and `TRACE_ON` header fields of a send response. Must be called before any
+    /// Writes the `MSG_REGION` and `TRACE_ON` header fields of a send response. Must be called before any
     /// other field is written.
     #[inline]
-    fn region(&mut self) {
+    fn region(&mut self, trace_on: bool) {
+        if !trace_on {
+            self.str("MSG_REGION", "DefaultRegion");
+            return self.str("TRACE_ON", "false");
+        }
         self.out.extend_from_slice(REGION[usize::from(!self.binary)]);
         self.has_fields = true;
     }
@@ -291,7 +295,7 @@ fn write_other_response<L: AsRef<[u8]>>(call: &Call, reply: &Reply<L>, out: &mut
 #[inline(never)]
 fn write_send_response<const BINARY: bool>(opaque: i32, sent: &SendResponse, out: &mut Vec<u8>) {
     let (mut w, host) = (Writer::new(out, BINARY, sent.code.0, 1, opaque, None), &sent.host);
-    w.region();
+    w.region(sent.trace_on);
     w.field("msgId", |out| match &sent.positions {
         Positions::One(at) => write_offset_id(out, host, *at),
         Positions::Many(all) => {

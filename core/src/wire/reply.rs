@@ -38,6 +38,8 @@ pub struct SendResponse {
     pub recall_handle: Box<str>,
     /// Set for an idempotent send that has a deduplication key or the field `after`.
     pub dedup: Option<Dedup>,
+    /// The broker's setting `traceOn`.
+    pub trace_on: bool,
 }
 
 /// Whether a broker already had a message with the deduplication key of a send.

@@ -21,9 +21,9 @@ use skylark_core::ids::{Call, ConnAddrs, ConnId, LinkId, LogPos, RequestId};
 use skylark_core::machine::{Admission, Machine, Never};
 use skylark_core::output::Output;
 use skylark_core::prelude::*;
+use skylark_core::record::TIMER_TOPIC;
 use skylark_core::record::failure::Cause;
 use skylark_core::record::unique_key::UniqueKeys;
-use skylark_core::record::{TIMER_TOPIC, properties};
 use skylark_core::time::{Instant, Now, earliest};
 use skylark_core::wire::WireError;
 use skylark_core::wire::body::catalog::Holder;
@@ -226,11 +226,7 @@ impl<S: Store> Broker<S> {
             config.raft.enabled.then(|| RaftNode::new(&config, saved.replica, &recovered.report, seed, now.mono));
         let mut broker = Self {
             defaults: MessageDefaults {
-                default_properties: properties::encode([
-                    (properties::MSG_REGION, "DefaultRegion"),
-                    (properties::TRACE_ON, "true"),
-                    (properties::CLUSTER, &*config.cluster),
-                ]),
+                default_properties: crate::settings::default_properties(&config),
                 unique_keys: UniqueKeys::new(config.host.ip(), config.host.port(), (seed >> 32) as u32, seed as u16),
                 last_queue: seed as u32,
                 priority_pops: 0,

@@ -214,6 +214,7 @@ impl<S: Store> Broker<S> {
             queue_offset: record.queue_offset as u64,
             unique_key: key.into(),
             recall_handle: handle.unwrap_or_default().into(),
+            trace_on: self.config.trace_on,
             dedup: None,
         }
     }

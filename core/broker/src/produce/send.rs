@@ -537,6 +537,7 @@ impl<S: Store> Broker<S> {
             queue_offset: stored.first,
             unique_key: unique_key.into(),
             recall_handle: Box::default(),
+            trace_on: self.config.trace_on,
             dedup: None,
         }
     }

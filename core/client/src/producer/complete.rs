@@ -82,6 +82,7 @@ impl Client {
             let latency = now.mono.ms_since(send.sent_at);
             self.producers.faulty.record_success(now.mono, &queue.broker, latency, self.config.avoid_slow);
         }
+        send.is_untraced = self.config.trace && response.field("TRACE_ON") == Some("false");
         let mut keys = mem::take(&mut send.keys);
         // The response to a repeated send names the message that the first one stored.
         if let Some(first) = send.dedup_hash.and_then(|_| response.send_receipt().ok())
@@ -215,7 +216,9 @@ impl Client {
             self.producers.overtake(&mut self.timers, id);
         }
         let Some(send) = self.take_send(id) else { return };
-        if let Ok(results) = &result {
+        if let Ok(results) = &result
+            && !send.is_untraced
+        {
             let PendingSend { group, topic, properties, born, .. } = &*send;
             let sent = SendTrace { group, topic, properties, bytes: send.body.len(), born: *born };
             self.trace_sent(now, &sent, results);

@@ -116,6 +116,8 @@ struct PendingSend {
     error: Option<ClientError>,
     recall_handle: String,
     dedup: Option<Dedup>,
+    /// Whether the broker that stored the message has turned tracing off.
+    is_untraced: bool,
 }
 
 #[derive(Debug)]
@@ -184,6 +186,7 @@ impl PendingSend {
             queue: None,
             error: None,
             recall_handle: String::new(),
+            is_untraced: false,
             dedup: None,
         })
     }

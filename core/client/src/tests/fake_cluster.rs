@@ -302,6 +302,7 @@ impl Cluster {
             queue_offset: first_offset.unwrap(),
             unique_key: "".into(),
             recall_handle: "".into(),
+            trace_on: true,
             dedup: None,
         })
     }

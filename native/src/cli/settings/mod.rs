@@ -134,6 +134,8 @@ fn to_arg<C>(setting: &'static Setting<C>, defaults: fn() -> C, is_listed: bool)
     let default = if default.is_empty() { default } else { format!(" [default: {default}]") };
     let arg = Arg::new(setting.key).value_name("VALUE").help_heading("Settings").value_parser(validate);
     let arg = arg.help(format!("{}{default}", setting.help.trim_end_matches('.')));
+    // Apache's `mqbroker` has this flag.
+    let arg = arg.short((setting.key == "namesrvAddr").then_some('n'));
     match setting.flag {
         "" => arg.long(flag_name(setting.key)).hide(!is_listed),
         short => arg.long(short).alias(flag_name(setting.key)),

@@ -106,3 +106,15 @@ fn consumer_reads_new_queues_before_its_periodic_route_refresh() {
     consume(&mut world, &mut received);
     assert_eq!(received[&consumer].len(), 8);
 }
+
+#[test]
+fn trace_on_turns_tracing_off_and_on() {
+    let mut world = cluster(1);
+    let producer = world.client_with(&[0], |config| config.trace = true);
+    for is_on in [false, true] {
+        set(&mut world, 1, &format!("traceOn={is_on}"));
+        send_many(&mut world, producer, "T", 0..1);
+        world.run(10_000);
+        assert_eq!(world.as_broker(1).topic_config("RMQ_SYS_TRACE_TOPIC").is_some(), is_on);
+    }
+}

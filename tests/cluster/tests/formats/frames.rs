@@ -112,6 +112,7 @@ fn replies_round_trip_in_both_serializations() {
             queue_offset: 42,
             unique_key: "0A000009045A00000000000F42400001".into(),
             recall_handle: "djEg".into(),
+            trace_on: true,
             dedup: None,
         };
         round_trip_reply(binary, &Reply::Sent(sent), |response| {
@@ -335,6 +336,7 @@ fn send_response_encodes_keys_and_offsets_of_any_length() {
             queue_offset,
             unique_key: key.as_str().into(),
             recall_handle: Box::default(),
+            trace_on: true,
             dedup: None,
         });
         for binary in [false, true] {
