@@ -75,7 +75,7 @@ pub(crate) fn simulate(project: &Project, args: &[&str]) -> Result<()> {
 
 /// Runs the simulator's own tests, optionally with the detection of every planted bug.
 pub(crate) fn run_tests(project: &Project, planted_bugs: bool) -> Result<()> {
-    let targets: &[&str] = if planted_bugs { &[] } else { &["--lib", "--test=guarantees"] };
+    let targets: &[&str] = if planted_bugs { &[] } else { &["--lib", "--bins", "--test=guarantees"] };
     project.run(cargo(project, "test").args(targets))
 }
 

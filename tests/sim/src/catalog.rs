@@ -92,13 +92,13 @@ impl CatalogRun {
 }
 
 impl World {
-    pub fn has_catalog(&self) -> bool {
+    pub fn has_catalog_changes(&self) -> bool {
         HAS_CATALOG && self.catalog.first_owner.is_some()
     }
 
     /// Returns the credentials with which the servers share their users.
     pub fn inner_credentials(&self) -> Option<Credentials> {
-        self.has_catalog().then(|| Credentials::new("inner", "simulated"))
+        self.has_catalog_changes().then(|| Credentials::new("inner", "simulated"))
     }
 
     pub fn configure_catalog(&self, node: usize, config: &mut BrokerConfig) {
@@ -286,12 +286,12 @@ impl World {
     /// Returns whether the catalog would survive the loss of a broker's store.
     pub fn can_lose_store(&self, broker: usize) -> bool {
         let is_current = |other| other != broker && !self.catalog.outdated.contains(&other);
-        !self.has_catalog() || self.catalog.is_ready && self.brokers().any(is_current)
+        !self.has_catalog_changes() || self.catalog.is_ready && self.brokers().any(is_current)
     }
 
     /// Notes that a broker is about to continue with an empty store, its backup or its slave's store.
     pub fn on_store_lost(&mut self, broker: usize) {
-        if !self.has_catalog() {
+        if !self.has_catalog_changes() {
             return;
         }
         let values = match self.plan.cluster.slaves {

@@ -21,6 +21,9 @@ use skylark_sim::{Outcome, run_plan};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+const FAMILIES: [&str; 3] = ["storms", "drills", "edge"];
+const OPTIONS: [&str; 4] = ["light", "operator", "retentions", "catalog"];
+
 /// Simulate a cluster in virtual time, with faults generated from seeds.
 #[derive(Clone, Parser)]
 #[command(name = "cargo xtask sim", bin_name = "cargo xtask sim")]
@@ -49,29 +52,32 @@ struct Args {
     /// Simulate edge brokers that exchange messages with a center through bridges. A seed lasts at most 100 seconds.
     #[arg(long, conflicts_with_all = ["storms", "drills"])]
     edge: bool,
-    /// Add light queues to every Nth seed: 1 for all seeds, and 0 for none.
-    #[arg(long, value_name = "N", default_value_t = 4)]
-    light: u64,
-    /// Add an operator to one in N seeds, except in storms and drills: 1 for all seeds, and 0 for none.
-    #[arg(long, value_name = "N", default_value_t = 5)]
-    operator: u64,
-    /// Give the topics different retentions in one of N seeds: 1 for all seeds, and 0 for none.
-    #[arg(long, value_name = "N", default_value_t = 3)]
-    retentions: u64,
-    /// Simulate a cluster with a catalog in one of N seeds, except in storms and drills: 1 for all seeds, and 0 for none.
-    #[arg(long, value_name = "N", default_value_t = 7)]
-    catalog: u64,
+    /// Add light queues to one in N seeds: 1 for all seeds, and 0 for none [default: 4].
+    #[arg(long, value_name = "N", conflicts_with = "edge")]
+    light: Option<u64>,
+    /// Add an operator to one in N seeds [default: 5].
+    #[arg(long, value_name = "N", conflicts_with_all = FAMILIES)]
+    operator: Option<u64>,
+    /// Give the topics different retentions in one in N seeds [default: 3].
+    #[arg(long, value_name = "N", conflicts_with_all = FAMILIES)]
+    retentions: Option<u64>,
+    /// Give the cluster a catalog in one in N seeds [default: ten in eleven].
+    #[arg(long, value_name = "N")]
+    catalog: Option<u64>,
+    /// Simulate an operator who changes the catalog during faults. Without any of the options above, one seed in seven does.
+    #[arg(long, conflicts_with_all = FAMILIES, conflicts_with_all = OPTIONS)]
+    changes: bool,
     /// Run only this seed.
-    #[arg(long, value_name = "SEED", conflicts_with = "plan")]
+    #[arg(long, value_name = "SEED", group = "one")]
     replay: Option<u64>,
     /// Run only the scenario (cluster configuration, sends and faults) saved in this file.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", group = "one", conflicts_with = "changes", conflicts_with_all = FAMILIES, conflicts_with_all = OPTIONS)]
     plan: Option<PathBuf>,
     /// Print every event. Use with --replay or --plan.
-    #[arg(long)]
+    #[arg(long, requires = "one")]
     trace: bool,
     /// Minimize a failing plan and print it. Use with --replay or --plan.
-    #[arg(long)]
+    #[arg(long, requires = "one")]
     shrink: bool,
     /// Run every seed twice and check that the outcomes match (SIM-1).
     #[arg(long)]
@@ -98,23 +104,30 @@ struct Args {
 
 impl Args {
     fn plan_for_seed(&self, seed: u64) -> Plan {
-        if self.edge {
-            return Plan::edge(seed, self.minutes * 60);
-        }
-        let generate = match (self.storms, self.drills) {
-            (true, _) => Plan::storm,
-            (_, true) => Plan::drill,
-            _ if seed.checked_rem(self.catalog) == Some(0) => return Plan::catalog(seed, self.minutes * 60),
-            _ if seed.checked_rem(self.operator) == Some(0) => |seed, seconds| Plan::new(seed, seconds).with_operator(),
-            _ => Plan::new,
+        let seconds = self.minutes * 60;
+        let has = |option: Option<u64>, default| seed.checked_rem(option.unwrap_or(default)) == Some(0);
+        let mut plan = match () {
+            () if self.edge => Plan::edge(seed, seconds),
+            () if self.storms => Plan::storm(seed, seconds),
+            () if self.drills => Plan::drill(seed, seconds),
+            () if self.changes || self.flags().is_empty() && has(None, 7) => return Plan::catalog(seed, seconds),
+            () => {
+                let plan = Plan::new(seed, seconds);
+                let plan = if has(self.operator, 5) { plan.with_operator() } else { plan };
+                if has(self.retentions, 3) { plan.with_retentions() } else { plan }
+            }
         };
-        let plan = generate(seed, self.minutes * 60);
-        let plan = if seed.checked_rem(self.retentions) == Some(0) && !self.storms && !self.drills {
-            plan.with_retentions()
-        } else {
-            plan
-        };
-        if seed.checked_rem(self.light) == Some(0) { plan.with_light_queues() } else { plan }
+        plan.cluster.catalog = u64::from(if self.catalog.is_some() { has(self.catalog, 1) } else { !has(None, 11) });
+        if has(self.light, 4) && !self.edge { plan.with_light_queues() } else { plan }
+    }
+
+    /// Returns the given flags that select a seed's plan.
+    fn flags(&self) -> Vec<String> {
+        let families =
+            FAMILIES.into_iter().zip([self.storms, self.drills, self.edge]).chain([("changes", self.changes)]);
+        let options = OPTIONS.into_iter().zip([self.light, self.operator, self.retentions, self.catalog]);
+        let families = families.filter(|(_, is_set)| *is_set).map(|(name, _)| format!("--{name}"));
+        families.chain(options.filter_map(|(name, value)| Some(format!("--{name} {}", value?)))).collect()
     }
 }
 
@@ -155,14 +168,9 @@ fn run_lab() -> Result<(), String> {
 /// Returns a run's violation with the command that replays it.
 fn report(args: &Args, seed: u64, outcome: &Outcome) -> Result<(), String> {
     let Some(violation) = &outcome.violation else { return Ok(()) };
-    let Args { minutes, light, operator, retentions, catalog, .. } = args;
-    let families = [(args.edge, " --edge"), (args.storms, " --storms"), (args.drills, " --drills")];
-    let family = families.into_iter().find_map(|(is_set, flag)| is_set.then_some(flag)).unwrap_or_default();
     let flags = match &args.plan {
         Some(path) => format!("--plan {}", path.display()),
-        None => format!(
-            "--replay {seed} --minutes {minutes} --light {light} --operator {operator} --retentions {retentions} --catalog {catalog}{family}"
-        ),
+        None => format!("--replay {seed} --minutes {} {}", args.minutes, args.flags().join(" ")),
     };
     Err(format!("{} at {} ms: {}\n  cargo xtask sim {flags}", violation.id, violation.at, violation.description))
 }
@@ -291,25 +299,25 @@ fn detect_planted_bugs(args: &Args, name: &str) -> Result<(), String> {
     let kinds = if name == "all" { vec![requested, (false, true), (true, false)] } else { vec![requested] };
     let mut undetected = Vec::new();
     for bug in bugs {
-        let light = u64::from(bug.name().starts_with("Light"));
-        let catalog = u64::from(bug.name().starts_with("Catalog"));
+        let light = Some(bug.name().starts_with("Light").into());
+        let changes = bug.name().starts_with("Catalog");
         let edge = ["Bridge", "Lane", "Hold"].iter().any(|prefix| bug.name().starts_with(prefix));
-        let found =
-            kinds.iter().take(if edge || catalog == 1 { 1 } else { kinds.len() }).find_map(|(storms, drills)| {
-                find_detecting_seed(
-                    &Args {
-                        storms: *storms,
-                        drills: *drills,
-                        edge,
-                        light,
-                        catalog,
-                        operator: 0,
-                        retentions: 0,
-                        ..args.clone()
-                    },
-                    bug,
-                )
-            });
+        let found = kinds.iter().take(if edge || changes { 1 } else { kinds.len() }).find_map(|(storms, drills)| {
+            find_detecting_seed(
+                &Args {
+                    storms: *storms,
+                    drills: *drills,
+                    edge,
+                    light,
+                    changes,
+                    catalog: Some(0),
+                    operator: Some(0),
+                    retentions: Some(0),
+                    ..args.clone()
+                },
+                bug,
+            )
+        });
         println!("{:<20} {}", bug.name(), found.as_deref().unwrap_or("not found"));
         undetected.extend(found.is_none().then(|| bug.name()));
     }
@@ -402,4 +410,27 @@ fn bench(args: &Args) -> Result<(), String> {
     let speed = speeds[2];
     println!("{speed} simulated seconds per CPU second (target: {TARGET_SPEED}), median of {speeds:?}");
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(line: &str) -> Result<Args, clap::Error> {
+        Args::try_parse_from(["sim"].into_iter().chain(line.split(' ')))
+    }
+
+    #[test]
+    fn a_flag_takes_effect_or_is_refused() {
+        for line in
+            ["--storms --retentions 1", "--edge --light 1", "--changes --operator 1", "--plan x --edge", "--shrink"]
+        {
+            assert!(parse(line).is_err(), "{line}");
+        }
+        let plan = parse("--catalog 1 --light 1").expect("valid flags").plan_for_seed(77);
+        assert!(plan.cluster.catalog == 1 && plan.has_light_queues());
+        for family in ["--storms", "--drills", "--edge"] {
+            assert_eq!(parse(family).expect("a valid flag").plan_for_seed(1).cluster.catalog, 1);
+        }
+    }
 }

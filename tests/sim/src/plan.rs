@@ -110,6 +110,8 @@ workers,
     /// If 1, Raft nodes use the default fragment size. Otherwise they use 4 KiB, so that small messages exercise
     /// fragmentation and flow control.
     large_fragments,
+    /// If 1, the brokers follow a catalog, which the first one of each site creates.
+    catalog,
     /// Number of edges, each with a NameServer, a broker and a bridge. All later settings apply only with edges.
     edges,
     /// The remote site of each bridge: 0 the center, 1 the next edge in a ring, 2 the previous site in a chain.

@@ -112,7 +112,7 @@ pub fn subscribes_to(group: usize, number: u64) -> bool {
 impl World {
     /// Returns the sharding key of a message.
     fn sharding_key(&self, number: u64) -> u64 {
-        number % if self.has_catalog() { KEYS_WITH_CATALOG } else { KEYS }
+        number % if self.has_catalog_changes() { KEYS_WITH_CATALOG } else { KEYS }
     }
 
     /// Returns the body of a message: its number, followed by pseudorandom bytes derived from that number.

@@ -390,7 +390,7 @@ impl World {
             }
             Event::Remove(node) if self.nodes[node].removing => self.remove_member(node),
             Event::ChangeCenter => self.continue_change(),
-            Event::CompareCatalogs if self.has_catalog() => self.compare_catalogs(),
+            Event::CompareCatalogs if self.has_catalog_changes() => self.compare_catalogs(),
             Event::HealDisk(node) => self.heal_disk(node),
             Event::LoseTail(loss) if !self.is_healing() => self.lose_log_tail(loss),
             _ => {}
@@ -476,7 +476,7 @@ impl World {
     pub fn handle_output<L: AsRef<[u8]>>(&mut self, node: usize, output: Output<L>) {
         match output {
             Output::Reply { call, reply } => {
-                if self.has_catalog() && call.conn == OPERATOR && call.opaque >= FIRST_CHANGE {
+                if self.has_catalog_changes() && call.conn == OPERATOR && call.opaque >= FIRST_CHANGE {
                     return self.on_change_response(call.opaque, &reply);
                 }
                 if call.conn == OPERATOR {
@@ -526,7 +526,7 @@ impl World {
         match incoming {
             Incoming::Request(call, mut request) => {
                 self.imitate_apache_producer(node, &mut request);
-                if self.has_catalog() && matches!(request, Request::Route { .. }) {
+                if self.has_catalog_changes() && matches!(request, Request::Route { .. }) {
                     self.observe_route_request(node);
                 }
                 if self.has_edges() {

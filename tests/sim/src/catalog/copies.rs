@@ -30,7 +30,7 @@ impl World {
 
     /// Describes why the run cannot end yet (CAT-1).
     pub fn catalog_difference(&self) -> Option<String> {
-        if !self.has_catalog() {
+        if !self.has_catalog_changes() {
             return None;
         }
         let is_done = self.catalog.is_ready && self.catalog.is_checked;

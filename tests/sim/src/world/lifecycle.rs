@@ -9,6 +9,7 @@ use skylark_core::ids::LogPos;
 use skylark_core::output::{Resync, ServerEvent};
 use skylark_core::time::Now;
 use skylark_core::wire::body::OffsetTable;
+use skylark_core::wire::body::losses::LossCause;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::{Positions, Reply};
 use skylark_core::wire::request::Request;
@@ -344,8 +345,16 @@ impl World {
                 self.cover("loss reported");
                 let broker =
                     if let Role::Slave { of } | Role::Member { of, .. } = self.nodes[node].role { of } else { node };
-                self.oracle.on_loss_reported(broker, node, loss);
+                if loss.cause != LossCause::Store.name() {
+                    self.oracle.on_loss_reported(broker, node, loss);
+                } else if self.plan.cluster.members > 1 && !self.is_edge_broker(node) {
+                    self.record_violation("CAT-6", format!("node {node} of an intact Raft group {loss}"));
+                } else {
+                    self.cover("lost store reported");
+                }
             }
+            ServerEvent::StoreRefused { reason } => self.record_violation("CAT-6", reason.clone()),
+            ServerEvent::CatalogOwner { .. } => self.cover("broker learned the catalog's owner"),
             ServerEvent::DiskFull { .. } => self.cover("disk usage blocked sends"),
             // The slave cannot resume replication on its own. Simulate an operator who resets its log, so that it
             // replicates the master's log from the start.
@@ -497,8 +506,12 @@ impl World {
                 if self.has_edges() {
                     self.configure_for_edges(node, &mut config);
                 }
-                if self.has_catalog() {
+                if self.has_catalog_changes() {
                     self.configure_catalog(node, &mut config);
+                } else if self.plan.cluster.catalog == 1 {
+                    config.follows_catalog = true;
+                    config.creates_catalog =
+                        self.is_edge_broker(node) || self.logical_broker(node) == Some(self.brokers().start);
                 }
                 let broker = Broker::new(config, store.log, store.recovered, tables, seed, now);
                 self.nodes[node].machine = Some(Machine::Broker(Box::new(broker), store.backend));

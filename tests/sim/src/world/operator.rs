@@ -28,16 +28,16 @@ impl World {
         let master = nodes.iter().copied().find(|node| self.oracle.is_leader(*node)).unwrap_or(broker);
         let status = self.nodes[master].broker_status().filter(|_| self.nodes[master].paused_until <= self.time);
         match (kind, status) {
-            (StepKind::CreateCatalog, _) if self.has_catalog() => self.compare_catalogs(),
-            (StepKind::MoveCatalog, _) if self.has_catalog() => self.move_catalog(broker),
-            (StepKind::Change, _) if self.has_catalog() => {
+            (StepKind::CreateCatalog, _) if self.has_catalog_changes() => self.compare_catalogs(),
+            (StepKind::MoveCatalog, _) if self.has_catalog_changes() => self.move_catalog(broker),
+            (StepKind::Change, _) if self.has_catalog_changes() => {
                 self.change_item(broker, b as usize, Action::ALL[c as usize % Action::ALL.len()]);
             }
             (StepKind::Backup | StepKind::Restore, _) if !self.can_lose_store(broker) => {}
             (StepKind::Backup, Some(_)) if replicas == 0 => {
                 let backup = self.nodes[broker].disk.snapshot();
                 backup.kill();
-                if self.has_catalog() {
+                if self.has_catalog_changes() {
                     self.on_catalog_backup(broker, &backup, c == 1);
                 }
                 backup.make_durable();

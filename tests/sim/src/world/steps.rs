@@ -22,7 +22,7 @@ impl World {
         match kind {
             _ if kind.is_edge() => self.apply_edge_step(step),
             _ if kind.is_operation() => self.apply_operation(step),
-            StepKind::Send if self.has_catalog() && !self.catalog.is_ready => {}
+            StepKind::Send if self.has_catalog_changes() && !self.catalog.is_ready => {}
             StepKind::Send => self.send(node, b, c),
             StepKind::SendLarge => self.send_large(node, b, c),
             StepKind::SendTimer => (0..b).for_each(|_| self.send_timer(node, c)),
