@@ -89,7 +89,7 @@ pub enum Event {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     pub events: u64,
-    /// Bytes that arrived on all connections.
+    /// Bytes that all nodes have written to their logs.
     pub bytes: u64,
     /// Peak length of the event queue.
     pub max_queued: u64,
@@ -341,7 +341,6 @@ impl World {
         match event {
             Event::Bytes { to, bytes } => {
                 self.hash.write_bytes(&bytes);
-                self.stats.bytes += bytes.len() as u64;
                 self.on_bytes(to, &bytes);
             }
             Event::Closed { to } => self.on_closed(to),

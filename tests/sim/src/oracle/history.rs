@@ -35,6 +35,7 @@ impl Oracle {
 
     /// Counts the shortages of a slave's disk once that disk is the master's.
     pub fn on_promotion(&mut self, broker: usize, slave: usize) {
+        self.ledger.promoted.insert(broker);
         if let Some(topics) = self.broker(slave).history.topics.take() {
             self.on_retentions(broker, &topics);
         }

@@ -52,9 +52,11 @@ pub(super) struct Ledger {
     /// By the start of the body, oldest first.
     copies: BTreeMap<Vec<u8>, Vec<StoredCopy>>,
     reported: Reports,
+    /// The brokers whose slave has replaced its master.
+    pub promoted: BTreeSet<usize>,
     /// The part of the log that each node deleted last.
     last_deletions: BTreeMap<usize, Range<u64>>,
-    /// The parts of kept records that each node has deleted since it last reported an exact loss in their topic.
+    /// The parts of kept records that each node deleted last, unless it has reported an exact loss in their topic since.
     deleted_parts: BTreeMap<usize, Vec<PartId>>,
     /// The deletions whose losses a broker reported without counting them, by broker, topic and group.
     uncounted: BTreeMap<(usize, String, String), Vec<Range<u64>>>,
@@ -64,6 +66,12 @@ pub(super) struct Ledger {
 type Reports = BTreeMap<(usize, String, String), i64>;
 
 impl Ledger {
+    /// Returns whether `broker` has reported that `group` lost messages of `topic`.
+    pub fn has_report(&self, broker: usize, topic: String, group: String) -> bool {
+        let key = (broker, topic, group);
+        self.reported.contains_key(&key) || self.uncounted.contains_key(&key)
+    }
+
     fn copies_of(&self, acked: &ReportedPosition) -> &[StoredCopy] {
         self.bodies.get(&acked.key).map_or(&[], |body| &self.copies[body])
     }
@@ -147,17 +155,25 @@ impl Oracle {
         }
     }
 
-    /// A kept copy lasts as long as its part, so a group that is deleted until then has no offset when the copy goes.
-    pub fn on_parts_deleted(&mut self, broker: usize, node: usize, parts: &[PartId]) {
+    /// A kept copy lasts as long as its part, so a group that is deleted until then has no offset when the copy goes,
+    /// unless it is among the `subscriptions` again.
+    pub fn on_parts_deleted(
+        &mut self,
+        broker: usize,
+        node: usize,
+        parts: &[PartId],
+        subscriptions: &[(String, String)],
+    ) {
         let deletions = &self.brokers.entry(broker).or_default().deletions;
         for StoredCopy { range, topic, trimmed_for, .. } in self.ledger.copies_on(broker) {
             let has_copy =
                 |id: &PartId| (id.from.0..id.to.0).contains(&range.start) && id.topic_hash == hash_topic(topic);
             if let Some(groups) = trimmed_for.as_mut().filter(|_| parts.iter().any(has_copy)) {
-                groups.retain(|group| deletions.get(group).is_none_or(|end| *end <= range.start));
+                let is_back = |group: &String| subscriptions.iter().any(|it| it.0 == *group && it.1 == *topic);
+                groups.retain(|group| deletions.get(group).is_none_or(|end| *end <= range.start) || is_back(group));
             }
         }
-        self.ledger.deleted_parts.entry(node).or_default().extend(parts);
+        self.ledger.deleted_parts.insert(node, parts.into());
     }
 
     pub fn on_loss_reported(&mut self, broker: usize, node: usize, loss: &Loss) {

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::{CheckResult, GroupModel, Oracle, QueuePosition};
+use crate::workload::{group_name, topic_name};
 
 /// The messages delivered to a consumer group: message number by queue position.
 pub(super) type DeliveryOrder = BTreeMap<QueuePosition, u64>;
@@ -44,8 +45,9 @@ impl Oracle {
             return Err(("ORD-4", format!("group {group} received {description}")));
         }
         // A group skips a message that its master has deleted, and can replay it from a promoted slave that kept it.
-        let was_deleted =
-            self.seen.get(&queue_pos).is_some_and(|it| self.is_deleted_or_corrupt(queue_pos, it.position));
+        let was_deleted = self.ledger.promoted.contains(&queue.broker)
+            && self.ledger.has_report(queue.broker, topic_name(queue.topic), group_name(group))
+            && self.seen.get(&queue_pos).is_some_and(|it| self.is_deleted_or_corrupt(queue_pos, it.position));
         let after = delivery_order.range(queue_pos..=queue.at(u64::MAX)).next();
         if let Some((after, later)) = after.filter(|_| !was_deleted) {
             let description = format!("message {number} at {queue_pos:?} after message {later} at {}", after.offset);

@@ -16,11 +16,14 @@ impl World {
         let at = self.time + host.random.between(20, max_latency * factor) * host.disk_slowdown;
         let (incarnation, executes_at_completion) = (host.incarnation, host.random.once_in(2));
         self.oracle.on_disk_request(self.time, node, &request);
+        if let StoreRequest::Write { bytes, .. } = &request {
+            self.stats.bytes += bytes.len() as u64;
+        }
         match (&request, self.logical_broker(node).filter(|_| !self.has_edges())) {
             (StoreRequest::Write { bytes, .. }, Some(broker)) => self.oracle.on_log_write(broker, bytes),
             (StoreRequest::DeleteSegments { new_start, .. }, Some(_)) => self.observe_log_start(node, new_start.0),
             (StoreRequest::Kept(KeptWrite::Delete(parts)), Some(broker)) => {
-                self.oracle.on_parts_deleted(broker, node, parts);
+                self.oracle.on_parts_deleted(broker, node, parts, &self.saved_subscriptions(node));
             }
             (StoreRequest::Kept(KeptWrite::Put(_)), _) => self.cover("records kept beyond their segment"),
             (StoreRequest::Load { miss: CacheMiss::Kept(load), .. }, broker) => match load.purpose {

@@ -111,6 +111,7 @@ impl World {
         }
         // Detect busy loops: report a violation if the simulator processed far more events than the number of messages
         // and the simulated time can explain. A node that copies a log adds three events for each fragment of 4 KiB.
+        // Only written bytes count, so that a loop of resends cannot excuse itself.
         if events > 200 * sent + bytes / 1024 + 1_000 * (self.time / 1_000_000) {
             self.record_violation(
                 "SIM-9",

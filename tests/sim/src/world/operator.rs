@@ -129,12 +129,7 @@ impl World {
     /// Tells the ledger that `node` keeps no record below `start`.
     pub(super) fn observe_log_start(&mut self, node: usize, start: u64) {
         let host = &self.nodes[node];
-        let saved = node::offset_table(&host.disk);
-        // Deleting a topic or a group removes its offsets, but the file keeps them until the next save.
-        let entries = saved.entries.iter().filter(|entry| {
-            [&entry.topic, &entry.group].into_iter().all(|name| host.offsets_at_deletion.get(name) != Some(&saved))
-        });
-        let mut subscriptions: Vec<_> = entries.map(|entry| (entry.group.clone(), entry.topic.clone())).collect();
+        let mut subscriptions = self.saved_subscriptions(node);
         // A promoted slave is down, and knows only what it has saved.
         let mut deleted = 0..start;
         if host.machine.is_some() {
@@ -146,5 +141,16 @@ impl World {
             self.oracle.on_retentions(self.logical_broker(node).unwrap_or(node), &node::unlimited_topics(&host.disk));
         }
         self.oracle.on_log_start(self.logical_broker(node).unwrap_or(node), node, deleted, &subscriptions);
+    }
+
+    /// Returns each group and topic for which `node` has saved an offset.
+    pub(super) fn saved_subscriptions(&self, node: usize) -> Vec<(String, String)> {
+        let host = &self.nodes[node];
+        let saved = node::offset_table(&host.disk);
+        // Deleting a topic or a group removes its offsets, but the file keeps them until the next save.
+        let entries = saved.entries.iter().filter(|entry| {
+            [&entry.topic, &entry.group].into_iter().all(|name| host.offsets_at_deletion.get(name) != Some(&saved))
+        });
+        entries.map(|entry| (entry.group.clone(), entry.topic.clone())).collect()
     }
 }
