@@ -170,6 +170,7 @@ fn retiring_a_lost_broker_keeps_the_topics_that_only_it_had() {
     operator.run("topic update moved --perm r --broker broker-0");
     operator.run("group create auditors --retry-max-times 77 --broker broker-1");
     operator.run("produce inbox first --lite alice");
+    assert!(operator.run("retire broker-1 --dry-run").stderr.contains("the command fails"));
     operator.settled(3);
     cluster.kill(1);
     operator.settled(2);

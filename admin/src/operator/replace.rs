@@ -38,6 +38,8 @@ pub struct Retirement {
     pub sole_topics: Vec<String>,
     /// The topics that no remaining broker has or accepts messages for, each with the broker that takes it over.
     pub new_placements: Vec<(TopicConfig, Broker)>,
+    /// Whether the broker or a catalog has listed the broker's topics.
+    pub knows_topics: bool,
     /// The groups whose settings only the retired broker has.
     pub groups: Vec<GroupConfig>,
     /// The broker's obligations, or `None` if it cannot be asked.
@@ -108,6 +110,7 @@ impl Cluster {
             if host.name == broker {
                 plan.history = Some(self.histories(host, topics.clone()).await?);
                 own_topics.extend(topics.cloned());
+                plan.knows_topics = true;
             } else {
                 plan.topics.extend(topics.clone().map(|config| config.name.clone()));
                 others.push((host, topics.map(|config| (config.name.clone(), config.clone())).collect()));
@@ -117,7 +120,7 @@ impl Cluster {
         plan.is_known |= plan.is_registered;
         plan.sole_topics = own_topics.iter().map(|it| it.name.clone()).filter(|it| !plan.topics.contains(it)).collect();
         if let Some(view) = self.catalog().await.filter(|view| view.members().any(|name| name == broker)) {
-            plan.is_known = true;
+            (plan.is_known, plan.knows_topics) = (true, true);
             if !plan.is_registered {
                 if view.owner() == broker { view.successor(None) } else { view.owner_address() }?;
             }

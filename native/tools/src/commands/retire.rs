@@ -7,7 +7,7 @@ use skylark_core::time::Unix;
 use skylark_core::wire::body::placement::{MAX_REPLACED_NAME, parse_replaced};
 
 use super::drain::{Progress, history_json, obligations_json, obligations_table, print_lost_history, warn_history};
-use super::scope::{Scope, print_sentence};
+use super::scope::{Scope, print_notes, print_sentence};
 use crate::args::time::now_ms;
 use crate::terminal::confirm::Confirmation;
 use crate::terminal::{CommandError, pluralize};
@@ -45,8 +45,13 @@ impl Retire {
         let cluster = self.scope.discover(&[], None).await?;
         let plan = cluster.plan_retirement(broker).await?;
         self.scope.check_plan(&cluster, false)?;
-        if plan.is_registered && !dry_run {
-            cluster.draining_master(&plan).await?;
+        if plan.is_registered
+            && let Err(error) = cluster.draining_master(&plan).await
+        {
+            if !dry_run {
+                return Err(error.into());
+            }
+            print_notes(vec![format!("warning: without --dry-run, the command fails: {error}")]);
         }
         if let Some(abandoned) = plan.abandoned.as_ref().filter(|list| !list.is_empty() && !self.scope.json) {
             obligations_table(abandoned, |_| "abandon").print();
@@ -127,7 +132,7 @@ fn describe(plan: &Retirement, offline: &[&str]) -> String {
         let parents = plan.lite_parents.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
         sentences.push(format!("The lite topics of {parents} start empty on another broker."));
     }
-    if plan.new_placements.is_empty() {
+    if !plan.knows_topics {
         sentences.push("If a topic was only on this broker, create it afterward and repeat the command.".into());
     }
     sentences.join(" ")
