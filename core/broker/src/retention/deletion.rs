@@ -183,6 +183,7 @@ impl<S: Store> Broker<S> {
             // The deletion has failed or was postponed, and a new run replaces it.
             Stage::Deleting { .. } if self.log.planned_deletion().is_some() => run.end(),
             Stage::Deleting { has_started: false } if !self.log.is_deletion_postponed() => {
+                self.list_late_claims(run);
                 self.record_progress(run, run.old_start..LogPos(u64::MAX));
                 Next::Wait(Stage::Deleting { has_started: true })
             }
@@ -297,7 +298,9 @@ impl<S: Store> Broker<S> {
         if run.is_partial && new_start > run.old_start {
             self.log.rerun_retention();
         }
-        if new_start <= run.old_start || run.lost_heads.is_empty() && run.lost_deferred.is_empty() {
+        if new_start <= run.old_start
+            || !self.can_lose(run) && run.lost_heads.is_empty() && run.lost_deferred.is_empty()
+        {
             return run.end();
         }
         Next::Continue(Stage::Deleting { has_started: false })

@@ -4,7 +4,7 @@
 
 use skylark_core::config::WhenLogFull;
 use skylark_core::ids::{LogPos, QueueOffset};
-use skylark_core::ordered::OrdMap;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::prelude::*;
 use skylark_core::record::{Record, properties};
 use skylark_core::retention::Reason;
@@ -196,6 +196,27 @@ impl<S: Store> Broker<S> {
             run.deferred.extend((0..queues.queue_count(key)).map(|id| ((key, id), 0)));
         }
         Ok(())
+    }
+
+    /// Adds the groups that have committed their first offset in a topic since the scan, so that their losses are counted.
+    pub(super) fn list_late_claims(&self, run: &mut Run) {
+        let (offsets, can_lose) = (&self.tables.offsets, self.can_lose(run));
+        let known: OrdSet<_> = run.claims.iter().map(|claim| (claim.group.clone(), claim.topic.clone())).collect();
+        for group in offsets.groups().filter(|group| can_lose && !is_system_group(group)) {
+            for topic in offsets.topics(group) {
+                if offsets.queue_offsets(group, topic).is_none() || known.contains(&(group.into(), topic.into())) {
+                    continue;
+                }
+                let claim = run.claims.len();
+                run.claims.push(Claim { group: group.into(), topic: topic.into(), is_hold: false, is_history: false });
+                for (source, end) in self.held_queues(topic) {
+                    let offset = self.first_retained_offset(&source, self.claimed_from(group, &source)).unwrap_or(end);
+                    // The position is unknown, and `limit` keeps the head out of the expected losses.
+                    let head = Head { claim, source, offset, popped_end: QueueOffset::MAX };
+                    run.lost_heads.extend((offset < end).then_some((run.limit, head)));
+                }
+            }
+        }
     }
 
     /// Lists the queues of the topics whose history a run may shorten before its retention ends.
