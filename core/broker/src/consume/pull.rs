@@ -319,9 +319,10 @@ impl<S: Store> Broker<S> {
         if let Some(reason) = (at_end && pull.group == READER_GROUP).then(|| self.raft_unready_reason()).flatten() {
             return Err(unavailable(reason));
         }
-        // A node can read kept records only once its log has reached them. A scan would skip them as corrupt.
+        // A node can read kept records only once its log has reached them. A scan would skip them as corrupt. It can also
+        // know a queue's end before its records, which looks like a gap.
         if let Some(reason) = (!at_end && self.is_raft_follower()).then(|| self.raft_unready_reason()).flatten()
-            && self.log.kept().parts().any(|part| part.id.to > self.log.end())
+            && (offset < min as i64 || self.log.kept().parts().any(|part| part.id.to > self.log.end()))
         {
             return Err(unavailable(reason));
         }
