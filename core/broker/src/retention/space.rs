@@ -10,11 +10,14 @@ use skylark_core::wire::names::RESEND_LOG;
 use skylark_store::kept::Kept;
 
 use super::shares::{NOTHING, Share, level};
+use crate::deferred::HOLDING_TOPICS;
 use crate::log::PlannedDeletion;
 use crate::tables::topics::DLQ;
 
 /// Held records are copied while they take at most this share of the stored bytes, in percent.
 const MAX_HELD_PERCENT: u64 = 75;
+/// The share of unclaimed bytes in the log from which runs copy the claimed ones in order to reach them, in percent.
+const MIN_DEAD_PERCENT: u64 = 25;
 /// Maximum number of parts. Their list must fit in one message to a replica.
 const MAX_PARTS: usize = 400_000;
 
@@ -72,6 +75,7 @@ impl Space<'_> {
         if self.plan.target() > self.old_start && matches!(reason, Reason::Cap | Reason::Forced) {
             needed += due + self.plan.excess.saturating_sub(self.limit.0.saturating_sub(self.old_start.0));
         }
+        freed += self.dead_bytes(&shares);
         self.shrink_largest(&mut shares, needed.saturating_sub(freed), true);
         // Space for a copy is of no use while a hold keeps the segment.
         let is_blocked = shares.values().any(|share| share.is_blocking && share.held < Some(self.limit));
@@ -80,6 +84,17 @@ impl Space<'_> {
         }
         self.keep_resend_log(&mut shares);
         shares
+    }
+
+    /// Returns the bytes in the later segments that no topic claims, such as those of a deleted topic. Later runs free them
+    /// without a loss. They count only if they are worth the copies.
+    fn dead_bytes(&self, shares: &OrdMap<String, Share>) -> u64 {
+        let later = self.log.end.0.saturating_sub(self.limit.0);
+        let deferred = HOLDING_TOPICS.iter().filter_map(|name| (self.topic_bytes)(name, self.limit..NOTHING));
+        let dead = later.saturating_sub(shares.values().map(|share| share.later).chain(deferred).sum());
+        // The run for the newest segment comes too late.
+        let dead = dead.saturating_sub(self.segment);
+        if self.has_retentions && dead >= later * MIN_DEAD_PERCENT / 100 { dead } else { 0 }
     }
 
     /// Keeps the resend log from the oldest surviving dead letter on. A resent dead letter that outlived its entry would be
@@ -228,7 +243,7 @@ mod tests {
         let keeps = || Share { has_retention: true, ..Share::default() };
         let expired = || Share { expired: LogPos(1000), ..keeps() };
         let held = || Share { floor: NOTHING, held: Some(LogPos(0)), ..Share::default() };
-        let cases: [Case; 9] = [
+        let cases: [Case; 10] = [
             ("enough space", Reason::Time, [keeps(), keeps()], |_| {}, ["copies", "copies"]),
             ("an expired topic", Reason::Time, [keeps(), expired()], |_| {}, ["copies", "loses"]),
             ("a full log", Reason::Cap, [keeps(), keeps()], |_| {}, ["loses", "copies"]),
@@ -245,6 +260,13 @@ mod tests {
                 Reason::Time,
                 [keeps(), keeps()],
                 |it| (it.missing_bytes, it.clean_forcibly) = (800, false),
+                ["copies", "copies"],
+            ),
+            (
+                "a log that a deleted topic fills",
+                Reason::Cap,
+                [keeps(), keeps()],
+                |it| it.topic_bytes = &|_, range| Some(range.end.0.min(10_000).saturating_sub(range.start.0) / 100),
                 ["copies", "copies"],
             ),
             ("a small hold", Reason::Cap, [keeps(), held()], |_| {}, ["loses", "copies"]),
