@@ -9,7 +9,7 @@ use skylark_core::auth::{AccessControl, Users};
 use skylark_core::backend::Table;
 use skylark_core::catalog::{self, Catalog, HAS_CATALOG, MAX_STATUS_WAITERS, STATUS_WAIT_MS, WATCH_MS, seal};
 use skylark_core::ids::{Call, ConnId};
-use skylark_core::ordered::OrdMap;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::output::Output;
 use skylark_core::prelude::*;
 use skylark_core::time::Instant;
@@ -36,6 +36,8 @@ pub(super) struct Catalogs {
     followers: OrdMap<ConnId, Follower>,
     /// The latest mark of each broker name in a catalog, and the connection that sent it.
     stores: OrdMap<String, (ConnId, StoreMark)>,
+    /// The users whose rows may be stale; see [`NameServer::may_be_stale`].
+    withheld_users: OrdSet<String>,
     /// The number of reports received so far.
     report_count: u64,
     /// The status requests that wait for a cluster's version, each with its deadline.
@@ -181,7 +183,8 @@ impl NameServer {
         }
         let follower = self.catalogs.followers.entry(conn).or_default();
         follower.has_rows = request.stamp.version > 0;
-        if core::mem::replace(&mut follower.cluster, cluster.clone()).is_empty() {
+        let is_first = core::mem::replace(&mut follower.cluster, cluster.clone()).is_empty();
+        if is_first {
             // A broker may be waiting to create the catalog until all others support one.
             self.catalogs.announce(cluster, |_| true);
         }
@@ -200,6 +203,9 @@ impl NameServer {
             self.merge_catalog(&request);
             response.report = self.exchange_reports(conn, &request, body.len());
             self.record_store(conn, &request);
+        }
+        if is_first {
+            self.copy_withheld_users();
         }
         if let Some(copy) = self.catalog(cluster) {
             response.stamp = copy.stamp(with_users);
@@ -266,11 +272,16 @@ impl NameServer {
         if has_new_head || !merged.is_empty() {
             self.catalogs.announce(&request.cluster, |_| true);
         }
+        let has_own_users = self.access.users().len() > 1;
         for row in &merged {
             if catalog::is_retirement(row) {
+                self.copy_withheld_users();
                 self.catalogs.stores.remove(&row.name);
             }
             match row.kind {
+                Kind::User if has_own_users && self.may_be_stale(row) => {
+                    self.catalogs.withheld_users.insert(row.name.clone());
+                }
                 Kind::User => self.copy_user(&row.name),
                 Kind::Topic => {
                     for (broker, _) in row.hosts() {
@@ -290,8 +301,35 @@ impl NameServer {
         if merged.iter().any(|row| row.kind == Kind::Topic) {
             self.expect_topics(&request.cluster);
         }
+        if merged.iter().any(|row| row.kind == Kind::User) {
+            self.save_users();
+        }
+    }
+
+    /// Returns whether a member's master runs a release without a catalog, as after a rollback.
+    fn has_outdated_member(&self) -> bool {
+        self.catalogs.copies.iter().any(|(cluster, copy)| {
+            let mut silent = self.masters(cluster).filter(|live| !self.catalogs.followers.contains_key(&live.conn));
+            silent.any(|live| copy.brokers().any(|name| name == live.identity.name))
+        })
+    }
+
+    /// Returns whether a user's row may lack changes from a rollback. The row is complete once every member has reported.
+    fn may_be_stale(&self, row: &Row) -> bool {
+        let started_at = self.now.wall.0 - self.now.mono.ms_since(self.started_at) as i64;
+        row.definition.is_some() && row.written_at.max(row.restricted_at) < started_at && self.has_outdated_member()
+    }
+
+    fn copy_withheld_users(&mut self) {
+        if !self.catalogs.withheld_users.is_empty() && !self.has_outdated_member() {
+            core::mem::take(&mut self.catalogs.withheld_users).iter().for_each(|name| self.copy_user(name));
+            self.save_users();
+        }
+    }
+
+    fn save_users(&mut self) {
         // In `skylark up`, the users file belongs to the broker, and this NameServer has no authentication of its own.
-        if self.access.is_authentication_enabled() && merged.iter().any(|row| row.kind == Kind::User) {
+        if self.access.is_authentication_enabled() {
             self.table_writer.mark_changed(Table::Users);
             self.publish_access();
         }

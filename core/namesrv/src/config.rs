@@ -98,7 +98,7 @@ skylark_core::settings_with_tls! {
     "returnOrderTopicConfigToBroker" "" live order_to_brokers = boolean(), "Tell each broker which topics are ordered when it registers, by sending it the ORDER_TOPIC_CONFIG key-value namespace.";
     "supportActingMaster" "" live acting_master = boolean(), "While a master is down, advertise one of its slaves as the master in topic routes.";
     "notifyMinBrokerIdChanged" "" live notify_min_id = boolean(), "Notify brokers that share a broker name when their lowest registered broker ID changes, such as when the master (ID 0) goes down.";
-    "deleteTopicWithBrokerRegistration" "" live delete_unregistered = boolean(), "When a broker registers, remove it from the routes of topics that it no longer hosts.";
+    "deleteTopicWithBrokerRegistration" "" live delete_unregistered = boolean(), "When a broker registers, remove it from the routes of topics that it no longer hosts. A Skylark master always leaves the routes of a topic that it deletes.";
     "enableAllTopicList" "" live all_topics = boolean(), "Allow clients to list all topics.";
     "enableTopicList" "" live topic_lists = boolean(), "Allow clients to list topics filtered by cluster or by Apache RocketMQ's `unit` and `hasUnitSub` topic flags.";
     "scanNotActiveBrokerInterval" "" live scan_interval = number(1000..=60_000), "Interval between scans for inactive brokers, in ms.";

@@ -588,3 +588,49 @@ fn route_merges_the_replaced_brokers_of_registered_and_absent_brokers() {
     assert!(register(&mut namesrv, 1, "a", "127.0.0.1:1"));
     assert_eq!(replaced(&mut namesrv, "T"), "");
 }
+
+#[test]
+fn catalog_from_before_a_rollback_replaces_no_user_until_every_member_follows_it() {
+    use skylark_core::wire::body::catalog::{ACTIVE, Kind, Row, SyncRequest, Text};
+    use skylark_core::wire::request::CatalogRequest;
+
+    let users = |password| {
+        let mut users = Users::default();
+        for name in ["app", "other"] {
+            users
+                .define_role(
+                    name,
+                    password,
+                    br#"{"policies":[{"entries":[{"resource":"*","actions":["Sub"],"decision":"Allow"}]}]}"#,
+                )
+                .expect("a valid user");
+        }
+        users
+    };
+    let inner = skylark_core::wire::sign::Credentials::new("inner", "secret");
+    let mut config = NamesrvConfig::default();
+    config.auth.inner = Some(inner.clone());
+    let mut namesrv = NameServer::new(config, NOW);
+    namesrv.restore_users(&users("own").to_file()).expect("a valid file");
+    assert!(register(&mut namesrv, 1, "a", "10.0.0.1:10911") && register(&mut namesrv, 2, "b", "10.0.0.2:10911"));
+
+    let member = |name| Row { definition: Some(Text::from_bytes(ACTIVE.as_bytes())), ..Row::new(Kind::Broker, name) };
+    let user =
+        |name, written_at| Row { definition: users("catalog").value(name), written_at, ..Row::new(Kind::User, name) };
+    let rows = [member("a"), member("b"), user("app", -1), user("other", 1)].into_iter().zip(1..);
+    let rows = rows.map(|(row, version)| Arc::new(Row { version, ..row })).collect();
+    let mut request = SyncRequest { cluster: "C".into(), rows, ..SyncRequest::default() };
+    request.stamp.head.id = "1".into();
+    let body = skylark_core::catalog::seal::seal(Some(&inner.secret), request.encode());
+    for (conn, expected) in [(1, [false, true]), (2, [true, true])] {
+        call_namesrv(
+            &mut namesrv,
+            conn,
+            &Request::Catalog(CatalogRequest::Sync { sealed_by: Some("inner"), body: Body(&body) }),
+        );
+        assert_eq!(
+            ["app", "other"].map(|name| namesrv.access().users().has_same_password(&users("catalog"), name)),
+            expected
+        );
+    }
+}
