@@ -5,8 +5,8 @@ use std::time::Duration;
 use skylark_core::ordered::OrdMap;
 use skylark_core::wire::codes::Code;
 
-use super::catalog::{CatalogSurvey, shell_word};
-use super::survey::{Namesrv, ReplicaSet};
+use super::catalog::shell_word;
+use super::survey::{Namesrv, ReplicaSet, Survey};
 use super::{Health, Problem, abbreviate};
 use crate::CommandError::Refused;
 use crate::operator::{Comparison, Difference, ObjectKind, Server};
@@ -16,7 +16,7 @@ use crate::{Invocation, pluralize};
 pub const CHANGE_DELAY: Duration = Duration::from_millis(500);
 /// The number of differences of one kind that are printed. The JSON output lists all.
 const MAX_LISTED: usize = 5;
-const REMEDY: &str = "to keep all servers the same, run: skylark catalog create";
+const REMEDY: &str = "repeat the change for the servers that missed it";
 
 /// Compares the responding servers of each cluster. The diagnosis reports the other servers.
 pub async fn collect(cmd: &Invocation, namesrvs: &[Namesrv], sets: &[ReplicaSet]) -> OrdMap<String, Comparison> {
@@ -47,8 +47,13 @@ pub fn servers_by_cluster<'a>(namesrvs: &[Namesrv], sets: &'a [ReplicaSet]) -> O
     clusters
 }
 
-pub fn check(cluster: &str, comparison: &Comparison, catalog: Option<&CatalogSurvey>, problems: &mut Vec<Problem>) {
-    let remedy = |first: &Difference| catalog.map_or_else(|| REMEDY.into(), |catalog| catalog.remedy(first));
+pub fn check(cluster: &str, comparison: &Comparison, survey: &Survey, problems: &mut Vec<Problem>) {
+    let missing = survey.missing_catalogs.iter().find(|note| note.subject == cluster);
+    let remedy = |first: &Difference| match (survey.catalogs.get(cluster), missing) {
+        (Some(catalog), _) => catalog.remedy(first),
+        (None, Some(note)) => format!("to keep all servers the same, {}", note.remedy),
+        (None, None) => REMEDY.into(),
+    };
     check_missing_users(comparison, &remedy, problems);
     if !comparison.paused_topics.is_empty() {
         let topics: Vec<_> = comparison.paused_topics.iter().cloned().collect();

@@ -70,7 +70,7 @@ pub fn diagnose(survey: &Survey) -> Diagnosis {
         if problems.iter().any(|problem| problem.kind == "draining") {
             comparison.differences.retain(|difference| difference.property != "perm");
         }
-        differences::check(cluster, &comparison, survey.catalogs.get(cluster), &mut problems);
+        differences::check(cluster, &comparison, survey, &mut problems);
     }
     for found in survey.catalogs.values() {
         catalog::check(found, &mut problems);
