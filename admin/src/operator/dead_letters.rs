@@ -9,7 +9,7 @@ use std::ops::Range;
 use serde_json::json;
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::record::compression::decompress;
-use skylark_core::record::failure::{DLQ_CAUSE, DLQ_ERROR};
+use skylark_core::record::failure::{DLQ_CAUSE, DLQ_ERROR, DLQ_TIME};
 use skylark_core::record::properties::{self, ORIGIN_MESSAGE_ID, RETRY_TOPIC, UNIQ_KEY};
 use skylark_core::record::{MAX_BODY, Record, sys_flag};
 use skylark_core::sorted::sort;
@@ -83,7 +83,7 @@ impl DeadLetterFilter {
             .as_ref()
             .is_none_or(|key| message.id() == *key || text(properties::KEYS).split(' ').any(|own| own == key))
             && self.reason.as_ref().is_none_or(|part| reason.contains(&part.to_ascii_lowercase()))
-            && (self.since.unwrap_or(0)..=self.until.unwrap_or(i64::MAX)).contains(&message.record.stored_at.0)
+            && (self.since.unwrap_or(0)..=self.until.unwrap_or(i64::MAX)).contains(&message.dead_lettered_at())
     }
 }
 
@@ -132,6 +132,11 @@ impl DeadLetter<'_> {
     /// Returns the ID that the producer assigned, or the broker's ID if there is none.
     pub fn id(&self) -> String {
         self.property(UNIQ_KEY).map_or_else(|| self.offset_id(), ToOwned::to_owned)
+    }
+
+    /// Returns the time at which the message became a dead letter, in Unix ms.
+    pub fn dead_lettered_at(&self) -> i64 {
+        self.property(DLQ_TIME).and_then(|time| time.parse().ok()).unwrap_or(self.record.stored_at.0)
     }
 
     fn offset_id(&self) -> String {

@@ -9,10 +9,12 @@ use std::fmt;
 use serde_json::Value;
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::wire::body::GroupConfig;
+use skylark_core::wire::body::drain::LITE_MOVED;
+use skylark_core::wire::body::placement::WRITE;
 use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, HOLD_ATTRIBUTE, held_topics, is_system_group};
 use skylark_core::wire::types::TopicConfig;
 
-use super::topic::settings_of;
+use super::topic::{is_lite, lite_since, settings_of};
 use super::{
     Cluster, Failure, GroupState, Result, Server, ServerRole, User, has_paused_keys, is_system_topic, join_all,
 };
@@ -118,7 +120,14 @@ impl Invocation {
 
     async fn read_topics(&self, server: &Server) -> Result<OrdMap<String, TopicConfig>> {
         let all = self.topic_configs(&server.address).await?;
-        let topics = all.into_iter().filter(|topic| !is_system_topic(&topic.name, &[]));
+        // After an undone drain, the former home keeps a read-only parent for the groups that have yet to read it.
+        let is_former_home = |topic: &TopicConfig| {
+            is_lite(topic)
+                && topic.perm & WRITE == 0
+                && lite_since(topic) == Some(LITE_MOVED)
+                && !has_paused_keys(topic)
+        };
+        let topics = all.into_iter().filter(|topic| !is_system_topic(&topic.name, &[]) && !is_former_home(topic));
         Ok(topics.map(|topic| (topic.name.clone(), settings_of(topic))).collect())
     }
 

@@ -4,7 +4,7 @@
 //! retry before it commits, so a failed message never appears as passed.
 
 use serde_json::Value;
-use skylark_core::record::failure::{DLQ_CAUSE, DLQ_ERROR};
+use skylark_core::record::failure::{DLQ_CAUSE, DLQ_ERROR, DLQ_TIME};
 use skylark_core::record::properties::{self, LITE_TOPIC, RETRY_TOPIC, TAGS};
 use skylark_core::record::{SCHEDULE_TOPIC, TIMER_TOPIC};
 use skylark_core::sorted::sort;
@@ -123,9 +123,10 @@ impl Cluster {
             |topic| message.topic.starts_with('%') || retried_topic(topic, group).unwrap_or(topic) == message.topic;
         let copies: Vec<_> =
             copies.iter().filter(|it| it.id == message.id && it.property(RETRY_TOPIC).is_none_or(is_own)).collect();
-        let times =
-            |prefix| copies.iter().filter(move |copy| copy.topic.starts_with(prefix)).map(|copy| copy.stored_at);
-        (outcome.retries, outcome.dead_lettered_at) = (times(RETRY_PREFIX).collect(), times(DLQ_PREFIX).max());
+        let under = |prefix| copies.iter().filter(move |copy| copy.topic.starts_with(prefix));
+        outcome.retries = under(RETRY_PREFIX).map(|copy| copy.stored_at).collect();
+        let original_time = |copy: &MessageCopy| copy.property(DLQ_TIME)?.parse().ok();
+        outcome.dead_lettered_at = under(DLQ_PREFIX).map(|copy| original_time(copy).unwrap_or(copy.stored_at)).max();
         sort(&mut outcome.retries);
         let latest = copies.into_iter().max().cloned();
         outcome.is_final = latest == outcome.latest;

@@ -120,13 +120,16 @@ impl Cluster {
         plan.is_known |= plan.is_registered;
         plan.sole_topics = own_topics.iter().map(|it| it.name.clone()).filter(|it| !plan.topics.contains(it)).collect();
         if let Some(view) = self.catalog().await.filter(|view| view.members().any(|name| name == broker)) {
-            (plan.is_known, plan.knows_topics) = (true, true);
+            plan.is_known = true;
             if !plan.is_registered {
                 if view.owner() == broker { view.successor(None) } else { view.owner_address() }?;
             }
             let rows = self.cmd.catalog_rows(&view, Some((Kind::Broker, broker))).await?;
             let values = |kind| rows.iter().filter(move |row| row.kind == kind).filter_map(|row| row.value(broker));
-            own_topics = values(Kind::Topic).filter_map(Text::to_topic).collect();
+            // An earlier release returns only the broker's own row.
+            if rows.len() > 1 {
+                (own_topics, plan.knows_topics) = (values(Kind::Topic).filter_map(Text::to_topic).collect(), true);
+            }
             plan.groups = values(Kind::Group).flat_map(|value| GroupConfig::decode(value.0.as_bytes())).collect();
         }
         let cluster_of = |name: &str| registered.iter().find(|it| it.name == name).map(|it| &it.cluster);

@@ -3,7 +3,7 @@
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::topic_attributes::TopicPolicy;
 use skylark_core::wire::body::catalog::{Kind, Text};
-use skylark_core::wire::body::placement::{WRITE, is_absent, is_state_attribute, lite_broker, master_of};
+use skylark_core::wire::body::placement::{LITE_SINCE, WRITE, is_absent, is_state_attribute, lite_broker, master_of};
 use skylark_core::wire::body::{BrokerData, QueueStats, TopicRoute, TopicStats, topic_configs, topic_groups};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::BROKER_ONLY;
@@ -74,6 +74,10 @@ pub(super) fn is_lite(config: &TopicConfig) -> bool {
 pub(super) fn settings_of(mut config: TopicConfig) -> TopicConfig {
     config.attributes.retain(|(name, value)| !is_state_attribute(name, value));
     config
+}
+
+pub(super) fn lite_since(topic: &TopicConfig) -> Option<&str> {
+    topic.attributes.iter().find(|(name, _)| name == LITE_SINCE).map(|(_, value)| &**value)
 }
 
 /// Returns whether brokers or tools, and not applications, own the topic. `brokers` are the registered brokers.

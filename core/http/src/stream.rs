@@ -28,7 +28,7 @@ use crate::host::LogSlice;
 use crate::local::{LocalState, place};
 use crate::params::{Start, StreamParams, Target};
 use crate::placement::{Access, FRESH_ROUTE_TTL, ROUTE_TTL};
-use crate::position::{MAX_QUEUES, Position};
+use crate::position::{MAX_QUEUES, Position, scope};
 use crate::remote::{RemoteEvent, Remotes as _, Update};
 use crate::response::Response;
 use crate::{ApiError, Body, Caller, Host, Session, Source, Task};
@@ -239,12 +239,17 @@ pub async fn open<H: Host>(
 }
 
 impl<H: Host> Stream<H> {
-    /// Gives this broker's scope to an event id from a broker whose lite topics have moved here with their offsets.
+    /// Gives this broker's scope to an event id from a broker whose lite topics have moved here. If they have lost their
+    /// messages, the time in the id reveals the gap.
     fn accept_id_of_former_home(&mut self) {
         let Subscription { target, params, queue_topic, .. } = &mut self.subscription;
         let Some(id) = params.last_event_id.as_mut().filter(|_| target.lite.is_some()) else { return };
         let scope = |broker: &str| format!("{:.8}", Position::new(broker, queue_topic).to_string());
-        if self.host.read(|broker| broker.former_lite_homes().any(|home| id.starts_with(&scope(home)))) {
+        let is_former = |home: &str| id.starts_with(&scope(home));
+        if self
+            .host
+            .read(|broker| broker.former_lite_homes().chain(broker.replaced_brokers(&target.topic)).any(is_former))
+        {
             id.replace_range(..8, &scope(&self.host.shared().name));
         }
     }
@@ -264,7 +269,11 @@ impl<H: Host> Stream<H> {
         let (params, mut gaps) = (&self.subscription.params, Vec::new());
         let mut from = Some(params.from);
         if let Some(id) = &params.last_event_id {
-            self.position.resume(id, |scope| self.remotes.as_ref().is_some_and(|remotes| remotes.has_known(scope)))?;
+            let topic = &self.subscription.queue_topic;
+            self.position.resume(id, |other| {
+                self.remotes.as_ref().is_some_and(|remotes| remotes.has_known(other))
+                    || self.host.read(|broker| broker.replaced_brokers(topic).any(|name| scope(name, topic) == other))
+            })?;
             self.position.others.retain(|_, _| self.remotes.is_some());
             from = self.position.start();
         }

@@ -8,6 +8,8 @@ pub const DLQ_CAUSE: &str = "DLQ_CAUSE";
 pub const DLQ_CONSUMER: &str = "DLQ_CONSUMER";
 /// The property of a dead letter that has its last consumer's error text.
 pub const DLQ_ERROR: &str = "DLQ_ERROR";
+/// The property of a moved dead letter that has its store time on the first broker, in Unix ms.
+pub const DLQ_TIME: &str = "DLQ_TIME";
 /// Maximum length of a consumer id or an error text in a dead letter, in bytes.
 pub const MAX_TEXT: usize = 512;
 

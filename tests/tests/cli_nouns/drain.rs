@@ -84,6 +84,11 @@ async fn drain_moves_what_it_cannot_wait_for_and_survives_crashes() {
     let (recalled, moved) = (timer().await.expect("send"), timer().await.expect("send"));
     producer.recall(&recalled.0, &recalled.1).await.expect("recall");
 
+    let dead_lettered_at = || {
+        let line = cli.text("dlq export billing");
+        serde_json::from_str::<Value>(&line).expect("one dead letter")["storedAt"].as_i64().expect("a time")
+    };
+    let before_move = dead_lettered_at();
     let drain = Running::start(cli, "broker-1");
     wait_until_only_unread(cli, "broker-1");
     assert!(producer.recall(&moved.0, &moved.1).await.expect_err("a refusal").to_string().contains("has moved it"));
@@ -104,6 +109,7 @@ async fn drain_moves_what_it_cannot_wait_for_and_survives_crashes() {
     wait_for_brokers(cli, "broker-0");
     cli.wait_until("retire broker-0 --dry-run", "/abandoned/2/count", 5);
     assert_eq!(owed(cli, "broker-0", ["timers", "dead-letters", "unread"]), [5, 1, 2]);
+    assert_eq!(dead_lettered_at(), before_move);
     assert!(cli.json("topic describe later").to_string().contains(r#""reserve.time":"48""#));
     cli.text("produce inbox 3 --lite ann");
     assert_eq!(consume(cli, "inbox --lite ann --offset 2 --count 2"), ["2", "3"]);
@@ -228,6 +234,41 @@ async fn receive_all(mut consumer: Consumer, mut total: tokio::sync::watch::Rece
 }
 
 #[test]
+fn lite_topics_stay_while_a_drain_waits_for_a_group() {
+    let cluster = Cluster::builder().masters(2).start();
+    let cli = Cli { namesrv: &cluster.namesrv.namesrv, brokers: 2, user: None };
+    wait_for_brokers(cli, "broker-0,broker-1");
+    cli.text("topic create inbox --type LITE --broker broker-1");
+    cli.text("topic create orders --queues 1");
+    cli.text("produce orders 1 2");
+    cli.text("produce inbox 0 --lite ann");
+    cluster.node(1).connect().commit("stopped", "orders", 0, 0);
+    assert!(!cli.run("drain broker-1 --yes --timeout 2s", b"").status.success());
+    cli.text("drain broker-1 --undo");
+    assert_eq!(cli.json("produce inbox 1 --lite ann")["broker"], "broker-1");
+}
+
+#[test]
+fn event_ids_of_a_lost_broker_stay_valid_after_its_retirement() {
+    let mut cluster = Cluster::builder().masters(2).start();
+    let cli = Cli { namesrv: &cluster.namesrv.namesrv.clone(), brokers: 2, user: None };
+    wait_for_brokers(cli, "broker-0,broker-1");
+    cli.text("catalog create broker-0");
+    cli.text("topic create inbox --type LITE --broker broker-1");
+    cli.text("produce inbox old --lite ann");
+    let paths = ["/topics/inbox/ann?from=first", "/topics/inbox?from=first"];
+    let ids = paths.map(|path| stream(&cluster.node(1).broker, path, &[]).expect("message").id);
+    cluster.stop(1);
+    cli.text("retire broker-1 --yes");
+    cli.text("produce inbox new --lite ann");
+    for ((path, id), notice) in paths.into_iter().zip(ids).zip(["gap", "warning"]) {
+        let mut events = stream(&cluster.node(0).broker, path, &[&format!("Last-Event-ID: {id}")]);
+        events.expect(notice);
+        assert_eq!(events.body(), "new");
+    }
+}
+
+#[test]
 fn lite_event_id_stays_valid_through_two_drains() {
     let cluster = Cluster::builder().masters(3).start();
     let run = |line| crate::cli_status::run_ok(&cluster.namesrv.namesrv, line);
@@ -253,7 +294,9 @@ async fn sends_continue_while_an_undo_waits_for_a_transaction() {
     let transaction = producer.begin(OutgoingMessage::new("jobs", "open")).await.expect("begin");
     let drain = Running::start(cli, "broker-1");
     let is_sealed = || cluster.node(1).connect().send("jobs", 0, "", b"x").expect("a response").is_err();
-    wait_for("the writes to move", TIMEOUT, || is_sealed().then_some(()));
+    wait_for("the lite topics to move", TIMEOUT, || {
+        cluster.node(1).connect().topics().to_string().contains(r#""lite.since":"moved""#).then_some(())
+    });
     drop(drain);
     cli.text("topic update jobs --perm rw --broker broker-1 --yes");
 

@@ -13,8 +13,9 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::{DRAIN_TOPIC, RETRY_PREFIX};
 use skylark_core::wire::request::{Admin, Body, Request};
 
-use super::survey::{Survey, lite_since};
+use super::survey::Survey;
 use super::{Drain, DrainHost, SHORT_POLL_MS};
+use crate::operator::topic::lite_since;
 use crate::operator::{Broker, DLQ_PREFIX, Result, Selection, original_topic, parse_records};
 
 /// The number of consecutive exports without progress after which a round continues.

@@ -17,8 +17,8 @@ use skylark_core::wire::body::placement::{KEYS_MOVING, LITE_SINCE, WRITE};
 use skylark_core::wire::request::{Admin, Body, Request};
 use skylark_core::wire::types::TopicConfig;
 
-use self::survey::{Survey, is_writable, lite_since};
-use super::topic::is_lite;
+use self::survey::{Survey, is_writable};
+use super::topic::{is_lite, lite_since};
 use super::{Broker, Cluster, KeyMove, Result, TopicChange, TopicHistory, is_system_group};
 use crate::catalog::CatalogView;
 use crate::topic_attributes::RETENTION_ATTRIBUTES;
@@ -96,6 +96,9 @@ impl<H: DrainHost> Drain<'_, H> {
             self.copy_settings(&survey).await?;
             survey = self.survey().await?;
             self.copy_start_offsets(&survey).await?;
+            // Lite topics do not return after an undo, so the drain first waits for the groups of the other topics.
+            self.forward_exported(&survey, &mut None).await?;
+            self.move_writes(&survey).await?;
             self.move_lite_topics(&survey).await?;
             survey = self.survey().await?;
             self.forward_exported(&survey, &mut None).await?;
@@ -244,12 +247,12 @@ impl<H: DrainHost> Drain<'_, H> {
         Ok(())
     }
 
-    /// Makes topics read-only on the source, and writable on another broker.
+    /// Makes topics read-only on the source, and writable on another broker, unless their lite topics have yet to move.
     async fn move_writes(&self, survey: &Survey) -> Result<()> {
-        let mut changes = Vec::new();
+        let (mut changes, homes): (_, OrdSet<_>) = (Vec::new(), survey.lite_parents().map(|it| &it.name).collect());
         for topic in survey.topics().filter(|topic| is_writable(topic) || survey.has_paused_keys(&topic.name)) {
             let target = survey.target(&topic.name)?;
-            if target.topics.contains_key(&topic.name) {
+            if target.topics.contains_key(&topic.name) && !homes.contains(&topic.name) {
                 changes.push((&*topic.name, vec![(&target.broker, true), (&survey.source.broker, false)]));
             }
         }

@@ -7,7 +7,7 @@ use skylark_core::wire::body::drain::{
     DrainQuery, DrainState, DrainStatus, GroupPosition, LITE_INCOMING, Obligation, ObligationKind,
 };
 use skylark_core::wire::body::edge::{Edge, EdgeList};
-use skylark_core::wire::body::placement::{LITE_SINCE, READ, WRITE, dedup_broker};
+use skylark_core::wire::body::placement::{READ, WRITE, dedup_broker};
 use skylark_core::wire::body::{BrokerData, OffsetTable};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Admin, Body, BridgeRequest, Namesrv, Request};
@@ -16,7 +16,7 @@ use skylark_core::wire::types::TopicConfig;
 use super::{Drain, DrainHost};
 use crate::CommandError;
 use crate::discovery::Departed;
-use crate::operator::topic::is_lite;
+use crate::operator::topic::{is_lite, lite_since};
 use crate::operator::{
     Broker, Cluster, DeadLetterQueue, Result, has_paused_keys, is_system_group, is_system_topic, retains_dead_letters,
 };
@@ -42,10 +42,6 @@ pub(super) struct Survey {
 
 pub(super) fn is_writable(topic: &TopicConfig) -> bool {
     topic.perm & WRITE != 0
-}
-
-pub(super) fn lite_since(topic: &TopicConfig) -> Option<&str> {
-    topic.attributes.iter().find(|(name, _)| name == LITE_SINCE).map(|(_, value)| &**value)
 }
 
 impl Master {

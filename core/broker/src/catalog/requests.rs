@@ -108,8 +108,12 @@ impl<S: Store> Broker<S> {
         let catalog = &self.tables.catalog;
         let mut rows: Vec<Arc<Row>> = if let Some(name) = name {
             let row = Kind::parse(kind).and_then(|kind| catalog.get(kind, name));
+            // The other brokers' rows tell the caller that this release lists what depends on a broker.
             let candidates = row.filter(|row| row.kind == Kind::Broker).into_iter().flat_map(|_| catalog.all_rows());
-            row.into_iter().chain(candidates.filter(|row| depends_on(row, name))).cloned().collect()
+            row.into_iter()
+                .chain(candidates.filter(|row| row.kind == Kind::Broker && row.name != name || depends_on(row, name)))
+                .cloned()
+                .collect()
         } else {
             let mut bytes = 0;
             let fits = |row: &&Arc<Row>| {

@@ -17,7 +17,7 @@ use crate::tables::topics::{DLQ, RETRY};
 use skylark_core::ids::ConnId;
 use skylark_core::prelude::*;
 use skylark_core::record::failure::{
-    Cause, DLQ_CAUSE, DLQ_CONSUMER, DLQ_ERROR, INTERRUPTIONS, ISOLATE_AFTER, MAX_TEXT, interruptions,
+    Cause, DLQ_CAUSE, DLQ_CONSUMER, DLQ_ERROR, DLQ_TIME, INTERRUPTIONS, ISOLATE_AFTER, MAX_TEXT, interruptions,
 };
 use skylark_core::record::properties::{self, ORIGIN_GROUP, ORIGIN_MESSAGE_ID, RETRY_TOPIC};
 use skylark_core::record::{Record, offset_id};
@@ -59,7 +59,7 @@ impl<'a> Original<'a> {
     pub fn dead_letter(&self, group: &str, failure: Option<&Failure>) -> Added {
         let failure = failure.filter(|_| self.properties.len() <= MAX_PROPERTIES_WITH_REASON);
         let mut added = self.copy(failure.map_or([""; 3], |it| [it.cause.name(), &it.consumer, &it.error]));
-        added.extend([(ORIGIN_GROUP, group.to_string().into()), (INTERRUPTIONS, "".into())]);
+        added.extend([(ORIGIN_GROUP, group.to_string().into()), (INTERRUPTIONS, "".into()), (DLQ_TIME, "".into())]);
         added
     }
 

@@ -8,6 +8,7 @@ use skylark_core::ids::Call;
 use skylark_core::ordered::OrdMap;
 use skylark_core::prelude::*;
 use skylark_core::record::delay::TimerDeadline;
+use skylark_core::record::failure::DLQ_TIME;
 use skylark_core::record::properties::{self as p, SystemProperties};
 use skylark_core::record::{NewRecord, Record, TIMER_TOPIC, sys_flag, tag_code};
 use skylark_core::time::Now;
@@ -164,6 +165,9 @@ impl<S: Store> Broker<S> {
         let is_deferred = record.topic == DRAIN_TOPIC;
         if is_deferred && TimerDeadline::from_properties(record.properties).is_none() {
             extra += &p::encode([(p::TIMER_OUT_MS, &*now.wall.0.to_string())]);
+        }
+        if record.topic.starts_with(DLQ) && p::get(record.properties, DLQ_TIME).is_none() {
+            extra += &p::encode([(DLQ_TIME, &*record.stored_at.0.to_string())]);
         }
         let (topic, dropped) =
             if is_deferred { (TIMER_TOPIC, p::TIMER_DEL_UNIQKEY) } else { (record.topic, p::MULTI_DISPATCH) };

@@ -5,7 +5,7 @@
 use skylark_core::ids::QueueOffset;
 use skylark_core::prelude::*;
 use skylark_core::wire::body::drain::{DrainState, LITE_INCOMING, LITE_MOVED, MOVED_QUEUE};
-use skylark_core::wire::body::placement::LITE_SINCE;
+use skylark_core::wire::body::placement::{LITE_SINCE, REPLACED_BROKERS, parse_replaced};
 use skylark_core::wire::light::LiteTopic;
 use skylark_core::wire::names::{DRAIN_TOPIC, READER_GROUP, TOOLS_GROUP};
 use skylark_core::wire::reply::Refusal;
@@ -35,6 +35,13 @@ impl<S: Store> Broker<S> {
     /// Returns the brokers whose lite topics have moved to this one with their offsets.
     pub fn former_lite_homes(&self) -> impl Iterator<Item = &str> {
         self.drain_value(FORMER_HOMES).unwrap_or_default().split_terminator(';')
+    }
+
+    /// Returns the retired brokers that may have had a topic.
+    pub fn replaced_brokers(&self, topic: &str) -> impl Iterator<Item = &str> {
+        let attributes = self.topic_config(topic).into_iter().flat_map(|config| &config.attributes);
+        let entries = attributes.filter(|(name, _)| name == REPLACED_BROKERS).flat_map(|(_, value)| value.split(';'));
+        entries.filter_map(parse_replaced).map(|(name, _)| name)
     }
 
     /// Returns a value that changes whenever this broker's timer messages may move.

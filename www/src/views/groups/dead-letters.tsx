@@ -21,7 +21,7 @@ import { PartialNotice } from "../../ui/partial.tsx";
 import { type Column, DataTable } from "../../ui/table.tsx";
 import { BodyPreview } from "../messages/preview.tsx";
 import { DeadLetterFilters, filterFlags, routeFilter } from "./dead-letter-filters.tsx";
-import { Export } from "./export.tsx";
+import { deadLetteredAt, Export } from "./export.tsx";
 import { Dismiss } from "./remedies.tsx";
 import { Resend, type Selected } from "./resend.tsx";
 import { describeReason, s } from "./strings.ts";
@@ -250,7 +250,7 @@ function createColumns(onResend: (deadLetter: DeadLetter) => void, now: () => nu
       id: "time",
       header: () => s().deadAt,
       class: "group-time",
-      cell: (row) => <a href={href(messageRoute(row()))}>{f().moment(row().storedAt.getTime(), now())}</a>,
+      cell: (row) => <a href={href(messageRoute(row()))}>{f().moment(deadLetteredAt(row()), now())}</a>,
     },
     {
       id: "key",

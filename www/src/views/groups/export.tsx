@@ -12,6 +12,11 @@ import { download } from "../../ui/download.ts";
 import { filterFlags } from "./dead-letter-filters.tsx";
 import { s } from "./strings.ts";
 
+/** Returns the time at which a message became a dead letter, in Unix ms. A move to another broker changes its store time. */
+export function deadLetteredAt(message: DeadLetter): number {
+  return Number(message.properties.DLQ_TIME) || message.storedAt.getTime();
+}
+
 function toLine(message: DeadLetter): string {
   const { properties, body, bodyError, reconsumeTimes, resent, dismissed } = message;
   const text = bodyError === null ? decodeText(body) : null;
@@ -23,7 +28,7 @@ function toLine(message: DeadLetter): string {
     broker: message.queue.broker,
     offset: Number(message.offset),
     bornAt: message.bornAt.getTime(),
-    storedAt: message.storedAt.getTime(),
+    storedAt: deadLetteredAt(message),
     reconsumeTimes,
     attempts: reconsumeTimes,
     cause: properties.DLQ_CAUSE ?? null,

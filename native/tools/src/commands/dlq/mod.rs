@@ -267,7 +267,7 @@ fn message_json(message: &DeadLetter<'_>, max_body: usize) -> Value {
         "broker": message.queue.broker.name,
         "offset": record.queue_offset,
         "bornAt": record.born_at.0,
-        "storedAt": record.stored_at.0,
+        "storedAt": message.dead_lettered_at(),
         "reconsumeTimes": record.reconsume_times,
         "attempts": record.reconsume_times,
         "cause": message.property(DLQ_CAUSE),
