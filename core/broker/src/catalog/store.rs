@@ -5,6 +5,7 @@
 //!
 //! Invariant: a master replaces a mark only after it has compared its store with it, and has saved any resulting loss.
 
+use skylark_core::ids::LogPos;
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::prelude::*;
 use skylark_core::wire::body::catalog::{Kind, STORES, StoreMark, SyncResponse, Text};
@@ -14,6 +15,7 @@ use skylark_store::{Store, Table};
 use super::StoreState;
 use super::identity::{Baseline, conflict, replica_conflict};
 use crate::Broker;
+use crate::consume::restart::Restart;
 
 /// Minimum interval between two marks, in ms.
 const MARK_MS: u64 = 1000;
@@ -81,6 +83,7 @@ impl<S: Store> Broker<S> {
             };
             let loss = Loss { ranges, is_minimum: Some(true), ..Loss::new(LossCause::Store, "", "") };
             (state.has_lost, state.loss, state.mark) = (true, Some(loss), None);
+            self.restart = Some(Restart::after_loss(self.statistics.started, LogPos(end)));
             // The entries with which a Raft group starts are no messages.
             let start = if self.stored_count() == 0 { self.log.end().0 } else { end };
             self.set_store_id(self.random_id("store ID"), start);

@@ -30,13 +30,19 @@ const REJOIN_MS: u64 = 60_000;
 pub struct Restart {
     at: Now,
     log_end: LogPos,
+    /// Whether the catalog knows of a longer log. A doubtful position then moves back, even if that repeats messages.
+    has_lost: bool,
     /// The queues in which a group has had a valid position since the restart, each with a hash of the group's name.
     verified: OrdSet<(TopicKey, u32, u64)>,
 }
 
 impl Restart {
     pub const fn new(at: Now, log_end: LogPos) -> Self {
-        Self { at, log_end, verified: OrdSet::new() }
+        Self { at, log_end, has_lost: false, verified: OrdSet::new() }
+    }
+
+    pub fn after_loss(at: Now, log_end: LogPos) -> Self {
+        Self { has_lost: true, ..Self::new(at, log_end) }
     }
 
     /// Uses both clocks, because the monotonic one stops while the host is suspended.
@@ -184,9 +190,9 @@ impl<S: Store> Broker<S> {
     fn unverified_from(&self, group: &str, source: &Source) -> Option<u64> {
         let (Source::Queue(topic, id), Some(restart)) = (source, &self.restart) else { return None };
         let slaves = &self.replication.slaves;
-        let may_have_read = restart.log_end == LogPos(0)
+        let has_read_slave = self.config.slave_read && !(slaves.is_empty() && slaves.departed().is_empty());
+        let may_have_read = !restart.has_lost && (restart.log_end == LogPos(0) || has_read_slave)
             || group == READER_GROUP
-            || self.config.slave_read && !(slaves.is_empty() && slaves.departed().is_empty())
             || restart.verified.len() >= self.config.max_offsets
             || restart.verified.contains(&(*topic, *id, hash_topic(group)));
         let committed = || self.tables.offsets.get(group, self.log.queues().topic_name(*topic), *id);
