@@ -67,6 +67,9 @@ struct Args {
     /// Simulate an operator who changes the catalog during faults. Without any of the options above, one seed in seven does.
     #[arg(long, conflicts_with_all = FAMILIES, conflicts_with_all = OPTIONS)]
     changes: bool,
+    /// Run `--keep-order` and `skylark drain` during faults. Without any of the options above, one seed in 13 does.
+    #[arg(long, conflicts_with_all = ["changes", "plan"], conflicts_with_all = FAMILIES, conflicts_with_all = OPTIONS)]
+    commands: bool,
     /// Run only this seed.
     #[arg(long, value_name = "SEED", group = "one")]
     replay: Option<u64>,
@@ -111,6 +114,7 @@ impl Args {
             () if self.storms => Plan::storm(seed, seconds),
             () if self.drills => Plan::drill(seed, seconds),
             () if self.changes || self.flags().is_empty() && has(None, 7) => return Plan::catalog(seed, seconds),
+            () if self.commands || self.flags().is_empty() && has(None, 13) => return Plan::commands(seed, seconds),
             () => {
                 let plan = Plan::new(seed, seconds);
                 let plan = if has(self.operator, 5) { plan.with_operator() } else { plan };
@@ -123,8 +127,10 @@ impl Args {
 
     /// Returns the given flags that select a seed's plan.
     fn flags(&self) -> Vec<String> {
-        let families =
-            FAMILIES.into_iter().zip([self.storms, self.drills, self.edge]).chain([("changes", self.changes)]);
+        let families = FAMILIES
+            .into_iter()
+            .zip([self.storms, self.drills, self.edge])
+            .chain([("changes", self.changes), ("commands", self.commands)]);
         let options = OPTIONS.into_iter().zip([self.light, self.operator, self.retentions, self.catalog]);
         let families = families.filter(|(_, is_set)| *is_set).map(|(name, _)| format!("--{name}"));
         families.chain(options.filter_map(|(name, value)| Some(format!("--{name} {}", value?)))).collect()

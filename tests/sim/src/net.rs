@@ -56,6 +56,15 @@ pub struct Socket {
 /// One-way partitions, as pairs of node bitmasks. No traffic flows from the first set of nodes to the second.
 pub type Partitions = Vec<(u64, u64)>;
 
+pub fn encode_reply<L: AsRef<[u8]>>(call: &Call, reply: &Reply<L>) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(512);
+    encode::reply(call, reply, &mut bytes);
+    for slice in encode::slices(reply) {
+        bytes.extend_from_slice(slice.as_ref());
+    }
+    bytes
+}
+
 impl World {
     fn is_partitioned(&self, from: usize, to: usize) -> bool {
         // An interactive (Lab) cluster may have more than 64 nodes. Nodes 64 and above do not fit in a bitmask, so
@@ -135,15 +144,9 @@ impl World {
 
     /// Sends the response to `call`, unless the call is one-way.
     pub fn reply<L: AsRef<[u8]>>(&mut self, call: &Call, reply: &Reply<L>) {
-        if call.oneway {
-            return;
+        if !call.oneway {
+            self.write(call.conn, Some(encode_reply(call, reply)));
         }
-        let mut bytes = Vec::with_capacity(512);
-        encode::reply(call, reply, &mut bytes);
-        for slice in encode::slices(reply) {
-            bytes.extend_from_slice(slice.as_ref());
-        }
-        self.write(call.conn, Some(bytes));
     }
 
     /// Retries the writes that a partition stalled.

@@ -220,7 +220,11 @@ pub struct Oracle {
     /// Consumer groups with an index below this value consume in order.
     orderly_groups: usize,
     /// The queue of each topic and sharding key. `None` if automatic creation can add brokers to a topic, which moves keys.
-    queue_by_key: Option<BTreeMap<(u64, u64), QueuePosition>>,
+    queue_by_key: Option<BTreeMap<(u64, u64), (QueuePosition, u64)>>,
+    /// Whether a command may have moved keys to other queues.
+    pub may_move_keys: bool,
+    /// The broker of a drain, which is retired by the end of the run.
+    pub draining: Option<usize>,
     /// The producers, by node and incarnation, that got their first route from servers that had all lost their state.
     pub misled_producers: BTreeSet<(usize, u64)>,
     /// Whether each logical broker is a Raft group. If so, each node of the group has its own clock and store.
@@ -269,7 +273,12 @@ impl Oracle {
             fault_free: plan.is_fault_free(),
             sync: plan.cluster.sync == 1,
             orderly_groups: (plan.cluster.ordered * plan.cluster.groups) as usize,
-            queue_by_key: (plan.cluster.brokers == 1 || plan.first_catalog_owner().is_some()).then(BTreeMap::new),
+            queue_by_key: (plan.cluster.brokers == 1
+                || plan.first_catalog_owner().is_some()
+                || plan.steps.iter().any(|step| step.kind == crate::plan::StepKind::MoveKeys))
+            .then(BTreeMap::new),
+            may_move_keys: false,
+            draining: None,
             misled_producers: BTreeSet::new(),
             uses_raft: plan.cluster.members > 0,
             has_slaves: plan.cluster.slaves > 0,
@@ -540,7 +549,9 @@ impl Oracle {
         }
         if let Some((walls, wait)) = &sent.delayed {
             let broker = reported.queue_pos.broker - self.first_broker;
-            let early = walls[broker] + wait - self.max_clocks[broker];
+            // A drain moves the delivery time as it is, and the target then uses its own clock.
+            let source = self.draining.map_or(broker, |source| source - self.first_broker);
+            let early = walls[broker].min(walls[source]) + wait - self.max_clocks[broker].max(self.max_clocks[source]);
             let set_back_at = self.brokers.get(&reported.queue_pos.broker).and_then(|broker| broker.clock_set_back_at);
             if early > 0 && set_back_at.is_none_or(|at| at < sent.sent_at) && !self.uses_raft {
                 return Err(("DEL-5", format!("message {number} was delivered {early} ms too early")));

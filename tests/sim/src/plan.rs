@@ -251,6 +251,10 @@ kinds! {
     Retire "retire",
     /// Starts all nodes of the retired broker `a`.
     Add "add",
+    /// Runs `skylark drain` for broker `a`. The command is killed after `b` ms, and repeated until it succeeds.
+    Drain "drain",
+    /// Gives topic 0 `c` write queues with `--keep-order`, and is killed and repeated like a drain.
+    MoveKeys "move-keys",
     /// Gives the cluster a catalog, which broker `a` creates. Must be at time 0.
     CreateCatalog "create-catalog",
     /// Applies action `c` to item `b` through broker `a` (see `catalog::Action` and `catalog::ITEMS`).
@@ -397,12 +401,15 @@ impl Plan {
             work: [1, 100, 3_000][r.below(3) as usize],
             prefetch: [1, 16, 1_000][r.below(3) as usize],
             nack: fault_rate(r, 200),
-            poison: 0,
+            poison: if severity > 0 && Random::salted(seed, "poison", 0).once_in(6) { 97 } else { 0 },
             split: fault_rate(r, 40),
             reset: fault_rate(r, 4_000),
             clog: fault_rate(r, 2_000),
             ..ClusterConfig::default()
         };
+        if cluster.members > 0 && cluster.brokers == 1 && Random::salted(seed, "five", 0).once_in(2) {
+            cluster.members = 5;
+        }
         if has_large_messages {
             cluster.configure_for_large_messages(seed);
         }

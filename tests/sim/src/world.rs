@@ -8,6 +8,9 @@
 //! [`World::run`] is the entry point. The network is in `net`, client behavior in `workload`, and the checks in
 //! `oracle`.
 
+// The Lab does not include the admin commands.
+#[cfg(not(target_arch = "wasm32"))]
+mod commands;
 mod disks;
 mod end;
 mod lifecycle;
@@ -77,6 +80,9 @@ pub enum Event {
     Remove(usize),
     /// The operator continues a change of the center.
     ChangeCenter,
+    /// The operator's command continues.
+    #[cfg(not(target_arch = "wasm32"))]
+    PollCommand,
     /// The oracle compares the copies of the catalog.
     CompareCatalogs,
     /// The disk faults of this node end.
@@ -152,6 +158,8 @@ pub struct World {
     pub requests: Requests,
     pub edges: Edges,
     pub catalog: CatalogRun,
+    #[cfg(not(target_arch = "wasm32"))]
+    commands: commands::Commands,
     /// The time by which the servers have dropped all stale connections and registrations, in microseconds. The
     /// deadline for recovery counts from this time if it is later than the end of the faults.
     pub stale_until: u64,
@@ -208,6 +216,8 @@ impl World {
             requests: Requests::default(),
             edges: Edges::default(),
             catalog: CatalogRun::new(&plan),
+            #[cfg(not(target_arch = "wasm32"))]
+            commands: commands::Commands::default(),
             stale_until: 0,
             hash: TraceHash::default(),
             trace,
@@ -389,6 +399,8 @@ impl World {
             }
             Event::Remove(node) if self.nodes[node].removing => self.remove_member(node),
             Event::ChangeCenter => self.continue_change(),
+            #[cfg(not(target_arch = "wasm32"))]
+            Event::PollCommand => self.poll_command(),
             Event::CompareCatalogs if self.has_catalog_changes() => self.compare_catalogs(),
             Event::HealDisk(node) => self.heal_disk(node),
             Event::LoseTail(loss) if !self.is_healing() => self.lose_log_tail(loss),
@@ -474,6 +486,10 @@ impl World {
 
     pub fn handle_output<L: AsRef<[u8]>>(&mut self, node: usize, output: Output<L>) {
         match output {
+            #[cfg(not(target_arch = "wasm32"))]
+            Output::Reply { call, reply } if call.conn == OPERATOR && call.opaque < 0 => {
+                self.on_command_response(call.opaque, &reply);
+            }
             Output::Reply { call, reply } => {
                 if self.has_catalog_changes() && call.conn == OPERATOR && call.opaque >= FIRST_CHANGE {
                     return self.on_change_response(call.opaque, &reply);

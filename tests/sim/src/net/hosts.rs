@@ -13,7 +13,7 @@ impl World {
     }
 
     /// Returns the node that `from` reaches by dialing `address`, or `None` if no host has that address.
-    pub(super) fn resolve(&mut self, from: usize, address: &str) -> Option<usize> {
+    pub fn resolve(&mut self, from: usize, address: &str) -> Option<usize> {
         let Ok(socket_address) = address.parse::<SocketAddr>() else {
             return (0..self.nodes.len()).find(|node| node::named_address(*node) == address);
         };

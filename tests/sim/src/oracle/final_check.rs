@@ -12,7 +12,7 @@ impl Oracle {
     /// - The admin settings of every Raft group were read back.
     /// - The auditor, a consumer that reads every topic at the end of the run, has read all messages.
     pub fn has_recovered(&self, mut brokers: std::ops::Range<usize>) -> bool {
-        brokers.all(|broker| self.probed.contains(&broker))
+        brokers.all(|broker| self.probed.contains(&broker) || self.draining == Some(broker))
             && self.unaccounted().is_none()
             && self.unread().is_none()
             && !self.has_unverified_settings()
@@ -24,7 +24,8 @@ impl Oracle {
         // Exempt messages whose send was never acked and that a crash may have removed from the log. A consumer may
         // have received such a message before the crash, but the final read of all topics cannot find it.
         let retained = retained.filter(|(queue_pos, seen)| seen.acked || !self.in_loss_window(**queue_pos));
-        let mut retained = retained.filter(|(queue_pos, _)| queue_pos.topic < self.topics);
+        // A drain does not move consumed messages.
+        let mut retained = retained.filter(|(at, _)| at.topic < self.topics && self.draining != Some(at.broker));
         let missing = retained.find(|(queue_pos, _)| !self.audit.contains_key(queue_pos));
         missing.map(|(queue_pos, seen)| (*queue_pos, seen.number))
     }
@@ -35,7 +36,7 @@ impl Oracle {
     /// - Each consumer group consumed every message that it is guaranteed to receive.
     /// - The auditor, a client that reads back all topics, found every retained message, without gaps.
     pub fn final_check(&self, brokers: std::ops::Range<usize>) -> CheckResult {
-        for broker in brokers {
+        for broker in brokers.filter(|broker| self.draining != Some(*broker)) {
             if !self.probed.contains(&broker) {
                 return Err(("SIM-5", format!("broker {broker} acked no send within a minute after the last fault")));
             }

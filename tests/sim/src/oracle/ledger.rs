@@ -146,11 +146,8 @@ impl Oracle {
         if !deleted.is_empty() {
             self.ledger.last_deletions.insert(node, deleted);
         }
-        let deletions = &self.brokers.entry(broker).or_default().deletions;
         for copy in self.ledger.copies_on(broker).filter(|copy| copy.range.start < start) {
-            // The saved offsets can predate a group's deletion.
-            let was_deleted = |group| deletions.get(group).is_some_and(|end| copy.range.start < *end);
-            let groups = subscriptions.iter().filter(|(group, topic)| *topic == copy.topic && !was_deleted(group));
+            let groups = subscriptions.iter().filter(|(_, topic)| *topic == copy.topic);
             copy.trimmed_for.get_or_insert_with(|| groups.map(|(group, _)| group.clone()).collect());
         }
     }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::{CheckResult, GroupModel, Oracle, QueuePosition};
-use crate::workload::{group_name, topic_name};
+use crate::workload::{group_name, subscribes_to, topic_name};
 
 /// The messages delivered to a consumer group: message number by queue position.
 pub(super) type DeliveryOrder = BTreeMap<QueuePosition, u64>;
@@ -79,12 +79,19 @@ impl Oracle {
         (other != member && unacked.contains(&at) && lock_is_valid).then_some(other)
     }
 
-    /// Checks that all messages with the same sharding key are in the same queue.
+    fn is_consumed_in_order(&self, number: u64) -> bool {
+        (0..self.orderly_groups)
+            .all(|group| self.groups[group].consumed.contains(&number) || !subscribes_to(group, number))
+    }
+
+    /// Checks that all messages with the same sharding key are in the same queue. A command may move a key only after
+    /// the orderly groups have consumed its previous message.
     pub(super) fn check_key_queue(&mut self, number: u64, queue: QueuePosition) -> CheckResult {
         let sent = self.sent.get(&number).filter(|sent| !self.misled_producers.contains(&sent.producer));
         let Some(key) = sent.and_then(|sent| sent.key) else { return Ok(()) };
-        match self.queue_by_key.as_mut().and_then(|queues| queues.insert((queue.topic, key), queue)) {
-            Some(other) if other != queue => {
+        match self.queue_by_key.as_mut().and_then(|queues| queues.insert((queue.topic, key), (queue, number))) {
+            Some((_, previous)) if self.may_move_keys && self.is_consumed_in_order(previous) => Ok(()),
+            Some((other, _)) if other != queue => {
                 Err(("ORD-6", format!("messages with key {key} are in {other:?} and in {queue:?}")))
             }
             _ => Ok(()),

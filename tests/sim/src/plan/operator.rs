@@ -8,6 +8,37 @@ const READ_ONLY: u64 = 4;
 const READ_WRITE: u64 = 6;
 
 impl Plan {
+    /// Returns a plan that moves keys and then drains a broker, during faults that lose no acknowledged message.
+    pub fn commands(seed: u64, seconds: u64) -> Self {
+        let r = &mut Random::salted(seed, "commands", 0);
+        let mut plan = Self { steps: Vec::new(), ..Self::new(seed, 0) };
+        plan.cluster.apply_settings(
+            "brokers 2 slaves 0 in_sync 0 queues 3 sync 1 work 100 segment 256 bandwidth 0 ntp 1 catalog 1",
+        );
+        (plan.cluster.members, plan.cluster.ordered, plan.cluster.seconds) = (3 * r.below(2), r.below(2), seconds);
+        plan.add_sends(r);
+        let (cluster, mut at) = (plan.cluster.clone(), 45_000);
+        for kind in [StepKind::MoveKeys, StepKind::MoveKeys, StepKind::Drain] {
+            at += r.between(5_000, 5_000 + seconds * 100);
+            plan.add_pending_messages(r, at, 0);
+            plan.push(at, kind, cluster.namesrvs + r.below(2), r.between(100, 20_000), r.between(1, 3));
+            for _ in 0..r.below(4) {
+                let broker = (cluster.namesrvs + r.below(2)) as usize;
+                let node = node::member(&cluster, broker, r.below(cluster.extra_replicas() + 1)) as u64;
+                let faults = [
+                    (StepKind::Kill, node),
+                    (StepKind::Stop, node),
+                    (StepKind::Pause, node),
+                    (StepKind::Power, 1 << node),
+                ];
+                let (fault, target) = faults[r.below(4) as usize];
+                plan.push(at + r.below(20_000), fault, target, r.between(100, 5_000), 0);
+            }
+        }
+        plan.steps.sort_by_key(|step| step.at);
+        plan
+    }
+
     /// Adds operations on brokers, each at a time when every kind of message is pending.
     #[must_use]
     pub fn with_operator(mut self) -> Self {

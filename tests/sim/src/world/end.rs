@@ -47,7 +47,9 @@ impl World {
         if self.has_edges() {
             self.verify_edges();
         } else {
-            self.verify_cluster(end);
+            #[cfg(not(target_arch = "wasm32"))]
+            self.finish_commands();
+            self.verify_cluster(end.max(self.time));
         }
         self.check_resource_use();
     }

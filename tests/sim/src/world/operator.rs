@@ -117,7 +117,7 @@ impl World {
     }
 
     /// Passes a request to `node`. `id` is the node that the request removes from its Raft group, the number of a
-    /// change to the catalog, or 0.
+    /// change to the catalog, a command's negative request id, or 0.
     pub fn operate(&mut self, node: usize, id: i32, request: Request<'_>) {
         self.with(node, |machine, now| {
             let own = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));

@@ -20,6 +20,8 @@ impl World {
             self.coverage.hit(kind.name());
         }
         match kind {
+            #[cfg(not(target_arch = "wasm32"))]
+            StepKind::Drain | StepKind::MoveKeys => self.queue_command(step),
             _ if kind.is_edge() => self.apply_edge_step(step),
             _ if kind.is_operation() => self.apply_operation(step),
             StepKind::Send if self.has_catalog_changes() && !self.catalog.is_ready => {}
