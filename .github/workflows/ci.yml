@@ -1,4 +1,5 @@
 # Runs .ci/run on Linux and the README's commands on macOS for every change, and the release tier nightly and for a tag.
+# The nightly run also draws new seeds of random operations.
 # A tag such as v0.1.0 also builds a release and uploads its files to a draft on the Releases page.
 name: CI
 
@@ -55,6 +56,35 @@ jobs:
         with:
           name: test-logs
           path: target/xtask/*.log
+
+  operations:
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      image: rust:1.95-bookworm
+      options: --init
+    steps:
+      # The test builds the previous release from the history.
+      - uses: actions/checkout@v6
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 20
+      - uses: taiki-e/install-action@v2
+        with:
+          tool: cargo-nextest@0.9.132
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: apt-get update -q && apt-get install -q -y default-jdk-headless maven
+      - run: rustup target add wasm32-unknown-unknown
+      - run: cargo xtask soak random_operations --minutes 60
+      - if: failure()
+        uses: actions/upload-artifact@v7
+        with:
+          name: operations-logs
+          path: /tmp/skylark-*/*.log
 
   macos:
     runs-on: macos-15

@@ -1,25 +1,13 @@
-// The clients of guide.mjs. Java, npm and HTTP clients each send every kind of message, and each receives all of them.
-//
-// A body is "SENDER KIND KEY NUMBER". A sender repeats a message until it is acknowledged, as an application would.
+// Runs the Java, npm and HTTP clients for guide.mjs, and checks that each receives the messages of all.
 
 import assert from "node:assert/strict";
-import { once, setMaxListeners } from "node:events";
-import { appendFileSync, readFileSync } from "node:fs";
-import { request } from "node:https";
-import { createInterface } from "node:readline";
-import { json, text } from "node:stream/consumers";
-import { setTimeout as pause } from "node:timers/promises";
-import { connect } from "../../target/npm/skylark-mq/index.js";
+import { appendFileSync } from "node:fs";
+import { KEYS, SECRET, ShopLoad, USER } from "./shop-load.mjs";
 import { java, waitFor } from "./support.mjs";
 
-const [USER, SECRET] = ["shop", "SHOP-SECRET"];
 const CLIENTS = ["java", "npm", "http"];
-const TOPICS = { plain: "shop-events", keyed: "shop-orders", delayed: "shop-events", lite: "shop-inbox" };
-const KINDS = Object.keys(TOPICS);
-const LITE = "ann";
-const KEYS = 4;
+const KINDS = ["plain", "keyed", "delayed", "lite"];
 const INTERVAL_MS = 200;
-const DELAY_MS = 3000;
 const TIMEOUT_MS = 120_000;
 
 export class Clients {
@@ -28,26 +16,27 @@ export class Clients {
   /** The bodies that each client received, in the order of their first delivery. */
   #received = Object.fromEntries(CLIENTS.map((client) => [client, new Set()]));
   #gaps = [];
-  #stop = new AbortController();
-  #requests = 0;
-  #namesrvs;
-  #ca;
-  #logFile;
   #java;
-  #npm;
+  #poller;
+  #load;
 
   /** Starts all clients. They append their errors to `logFile`. */
   async start(namesrvs, caFile, logFile) {
-    [this.#namesrvs, this.#ca, this.#logFile] = [namesrvs, readFileSync(caFile, "utf8"), logFile];
-    setMaxListeners(0, this.#stop.signal);
-    this.#startJava(caFile);
-    await this.#startNpm();
-    this.#startHttp();
+    const record = (event) => {
+      if (event.kind === "acked") this.acked.push(event);
+      else if (event.kind === "received") this.#received[event.client].add(event.body);
+      else if (event.kind === "gap") this.#gaps.push(event);
+      else appendFileSync(logFile, `${new Date().toISOString()} ${event.source ?? event.body}: ${event.error}\n`);
+    };
+    this.#java = java("soak", "grow", namesrvs.join(";"), USER, SECRET, caFile, KINDS.join(), `${INTERVAL_MS}`);
+    this.#poller = setInterval(() => this.#java.reports.splice(0).forEach(record), INTERVAL_MS);
+    this.#load = new ShopLoad(namesrvs, caFile, KINDS, INTERVAL_MS, record);
+    await this.#load.start();
   }
 
   async stop() {
-    this.#stop.abort();
-    await Promise.all([this.#java?.stop(), this.#npm?.close({ timeout: 0 })]);
+    clearInterval(this.#poller);
+    await Promise.all([this.#java?.stop(), this.#load?.stop()]);
   }
 
   /**
@@ -68,109 +57,6 @@ export class Clients {
       assertOrder(client, received);
     }
     assert.deepEqual(this.#gaps, []);
-  }
-
-  #log(source, error) {
-    if (!this.#stop.signal.aborted) appendFileSync(this.#logFile, `${new Date().toISOString()} ${source}: ${error}\n`);
-  }
-
-  async #repeat(name, action) {
-    while (!this.#stop.signal.aborted) {
-      await action().catch((error) => this.#log(name, error));
-      await pause(INTERVAL_MS);
-    }
-  }
-
-  /** Starts a sender for each kind. `send` returns the name of the broker that acknowledged the message. */
-  #startSenders(client, send) {
-    for (const kind of KINDS) {
-      let number = 0;
-      void this.#repeat(`${client} ${kind}`, async () => {
-        const key = kind === "lite" ? LITE : `key${number % KEYS}`;
-        const body = `${client} ${kind} ${key} ${number}`;
-        this.acked.push({ body, broker: await send(kind, key, body) });
-        number++;
-      });
-    }
-  }
-
-  #startJava(caFile) {
-    this.#java = java("soak", "grow", this.#namesrvs.join(";"), USER, SECRET, caFile);
-    void this.#repeat("java", async () => {
-      for (const { kind, body, broker, error } of this.#java.reports.splice(0)) {
-        if (kind === "acked") this.acked.push({ body, broker });
-        else if (kind === "received") this.#received.java.add(body);
-        else this.#log(body, error);
-      }
-    });
-  }
-
-  async #startNpm() {
-    const urls = this.#namesrvs.map((address) => `tcp://${address}`);
-    this.#npm = await connect(urls, { tls: true, ca: this.#ca, accessKey: USER, secretKey: SECRET, wait: true });
-    for (const [topic, options] of [
-      [TOPICS.plain, { group: "shop-npm" }],
-      [TOPICS.keyed, { group: "shop-npm-ordered", ordered: true }],
-      [TOPICS.lite, { lite: LITE, broadcast: true }],
-    ]) {
-      const gap = (range) => this.#gaps.push({ client: "npm", topic, ...range });
-      const consumer = this.#npm.consumer(topic, { ...options, from: "first", gap });
-      void consumer.run((message) => this.#received.npm.add(message.text()));
-    }
-    const producer = this.#npm.producer();
-    this.#startSenders("npm", async (kind, key, body) => {
-      const fields = { delayed: { delay: DELAY_MS }, lite: { lite: key } }[kind];
-      const sent = await producer.send({ topic: TOPICS[kind], body, ...fields }, kind === "keyed" ? { by: key } : {});
-      assert.equal(sent.status, "SEND_OK");
-      return sent.queue.broker;
-    });
-  }
-
-  #startHttp() {
-    for (const topic of [TOPICS.plain, TOPICS.keyed, `${TOPICS.lite}/${LITE}`]) {
-      const headers = {};
-      void this.#repeat(`http stream of ${topic}`, async () => {
-        for await (const { event = "message", id, data } of events(await this.#http(`${topic}?from=first`, headers))) {
-          if (event === "gap") this.#gaps.push({ client: "http", topic, data });
-          else if (event !== "message") this.#log(`http stream of ${topic}`, `${event} ${data}`);
-          else if (data) this.#received.http.add(JSON.parse(data).body);
-          if (id) headers["last-event-id"] = id;
-        }
-      });
-    }
-    this.#startSenders("http", async (kind, key, body) => {
-      const suffix = { plain: "", keyed: `?orderKey=${key}`, delayed: `?delayMs=${DELAY_MS}`, lite: `/${key}` }[kind];
-      return (await json(await this.#http(TOPICS[kind] + suffix, {}, body))).broker;
-    });
-  }
-
-  /** Makes a request to the next NameServer, and follows redirects with the credentials. */
-  async #http(path, headers, body) {
-    const method = body ? "POST" : "GET";
-    const options = { method, headers, ca: this.#ca, auth: `${USER}:${SECRET}`, signal: this.#stop.signal };
-    let url = `https://${this.#namesrvs[this.#requests++ % this.#namesrvs.length]}/topics/${path}`;
-    for (let redirects = 0; ; redirects++) {
-      // After the response has started, its stream reports the errors.
-      const outgoing = request(url, options).on("error", () => {});
-      const [response] = await once(outgoing.end(body), "response");
-      if (response.statusCode === 200) return response;
-      const reason = await text(response);
-      if (response.statusCode !== 307 || redirects === 3) throw new Error(`${response.statusCode} ${reason.trim()}`);
-      url = response.headers.location;
-    }
-  }
-}
-
-/** Parses a stream of server-sent events. */
-async function* events(input) {
-  let fields = {};
-  for await (const line of createInterface({ input })) {
-    const [, name, value] = line.match(/^(\w+): ?(.*)/) ?? [];
-    if (name) fields[name] = value;
-    if (line === "") {
-      yield fields;
-      fields = {};
-    }
   }
 }
 

@@ -28,6 +28,11 @@ impl Random {
         choices[self.below(choices.len())]
     }
 
+    /// Returns `true` once in `count` calls on average.
+    pub fn one_in(&mut self, count: usize) -> bool {
+        self.below(count) == 0
+    }
+
     /// Returns `length` random bytes.
     pub fn bytes(&mut self, length: usize) -> Vec<u8> {
         (0..length).map(|_| self.bits() as u8).collect()

@@ -134,7 +134,8 @@ impl Server {
         Self::run_with_log(root.join("stderr.txt"), command)
     }
 
-    pub(crate) fn run_with_log(stderr_path: PathBuf, command: &mut Command) -> Self {
+    /// Like [`Self::run`], but appends the server's stderr to a file of its own.
+    pub fn run_with_log(stderr_path: PathBuf, command: &mut Command) -> Self {
         let log = File::options().create(true).append(true).open(&stderr_path).expect("open the server's stderr file");
         let mut child =
             spawn_confined(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log)).expect("start the server");

@@ -1,7 +1,7 @@
 //! Tests a Raft group of real processes under load, with leader kills, rolling restarts and network partitions (DEL-6,
 //! ORD-3). Every acknowledged message must survive at its acknowledged offset, and no offset may be assigned twice.
 
-mod upgrade;
+pub mod upgrade;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -61,6 +61,7 @@ mod raft;
 mod raft_faults;
 mod raft_membership;
 mod raft_peers;
+mod random_operations;
 mod readiness;
 mod registration;
 mod relay;

@@ -19,9 +19,9 @@ use faults::Fault;
 use load::Load;
 
 const SEED: u64 = 0x5eed_0031;
-const DEFAULT_SOAK_MINUTES: u64 = 5;
+pub const DEFAULT_SOAK_MINUTES: u64 = 5;
 /// Long enough for a pull to time out and for the grace period of queue locks to end, on a busy host.
-const TIMEOUT: Duration = Duration::from_mins(2);
+pub const TIMEOUT: Duration = Duration::from_mins(2);
 
 #[test]
 fn every_kind_of_message_survives_faults() {
@@ -73,10 +73,10 @@ fn every_kind_of_message_survives_faults() {
     assert!(violations.is_empty(), "seed {seed} violated these guarantees:\n{violations}");
 }
 
-fn number_from_env(name: &str) -> Option<u64> {
+pub fn number_from_env(name: &str) -> Option<u64> {
     Some(std::env::var(name).ok()?.parse().unwrap_or_else(|error| panic!("{name} is not a number: {error}")))
 }
 
-fn new_seed() -> u64 {
+pub fn new_seed() -> u64 {
     SystemTime::UNIX_EPOCH.elapsed().expect("the clock is after 1970").as_secs()
 }

@@ -5,7 +5,7 @@
 
 use crate::project::{Project, seconds};
 use crate::test::skips::SkipLog;
-use crate::test::suites::{self, Run, SERVER_TESTS};
+use crate::test::suites::{self, OPERATIONS, Run, SERVER_TESTS};
 use crate::test::{Build, Builds, Tier, nextest};
 use crate::tools::{self, Tool};
 use crate::{play, sim};
@@ -30,6 +30,7 @@ const SOAKS: &[(&str, &str)] = &[
         "bridge",
         "100,000 messages each way through 50 link cuts and 20 kills, with a Raft group and with Apache as the center",
     ),
+    (OPERATIONS, "new seeds of an operator's commands and mistakes, with Java, npm and HTTP clients"),
     ("dedup", "a Java producer through 1,000 dropped acknowledgments and 20 leader kills"),
     ("grpc_kills", "30,000 messages to gRPC push consumers, unordered and ordered, through 30 kills"),
     ("slow_link", "a bridge copies 4 MiB each way at 50 kbit/s over every transport (12 minutes)"),
@@ -92,10 +93,10 @@ pub(crate) struct Args {
     /// Number of times to run the soak test.
     #[arg(long, default_value_t = 1)]
     repeat: u32,
-    /// For `raft`: how long to inject faults (default: 5).
+    /// For `raft` and `random_operations`: how long to inject faults (default: 5).
     #[arg(long)]
     minutes: Option<u32>,
-    /// For `raft` and `bridge`: the seed of the faults and the messages (default: a new seed for each run).
+    /// For those two and `bridge`: the seed of the faults and the messages (default: a new seed for each run).
     #[arg(long)]
     seed: Option<u64>,
 }
@@ -108,7 +109,7 @@ fn help() -> String {
         .chain(IGNORED_SOAKS.iter().map(|(name, about, _)| (name, about)))
         .chain(simulated)
         .chain(NODE_SOAKS.iter().map(|soak| (&soak.name, &soak.about)));
-    let rows = rows.map(|(name, about)| format!("  {name:<12} {about}\n"));
+    let rows = rows.map(|(name, about)| format!("  {name:<18} {about}\n"));
     let rows = rows.fold(String::from("Names:\n"), |text, row| text + &row);
     rows + "\nAny other module in tests/tests can be named too, and runs at its normal length.\n\nExamples:\n  cargo xtask soak kill9\n  cargo xtask soak power --repeat 3\n  cargo xtask soak raft --minutes 20 --seed 7"
 }
@@ -118,10 +119,11 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
         println!("{}", help());
         return Ok(());
     };
-    if name != "raft" && args.minutes.is_some() {
+    let is_timed = name == "raft" || name == OPERATIONS;
+    if !is_timed && args.minutes.is_some() {
         bail!("`soak {name}` does not accept --minutes; use --repeat for a longer run");
     }
-    if name != "raft" && name != "bridge" && args.seed.is_some() {
+    if !is_timed && name != "bridge" && args.seed.is_some() {
         bail!("`soak {name}` does not accept --seed");
     }
     if let Some((_, _, simulate)) = SIM_SOAKS.iter().find(|(simulated, ..)| simulated == name) {
@@ -138,7 +140,15 @@ pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
     let tests = format!("{SERVER_TESTS} & test(/^{}/)", filter.map_or_else(|| format!("{name}::"), str::to_owned));
     tools::ensure(project, &[Tool::Nextest])?;
     nextest::build(project)?;
-    let skylark = play::build_release(project, false)?;
+    let skylark = if name == OPERATIONS {
+        tools::ensure(project, &[Tool::Node, Tool::Wasm, Tool::Java])?;
+        // This server has all assertions, and a seed that failed in CI needs no other build.
+        let builds = Builds::new(project, Tier::Named);
+        [Build::Package, Build::Server].into_iter().try_for_each(|build| builds.wait_for(build))?;
+        builds.server()
+    } else {
+        play::build_release(project, false)?
+    };
     let started = Instant::now();
     let skip_log = SkipLog::create(&project.logs())?;
     let outcome = (1..=args.repeat).try_for_each(|round| {

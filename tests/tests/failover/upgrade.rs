@@ -132,7 +132,7 @@ impl<'a> Rollout<'a> {
 }
 
 /// Builds `release` from the git history, unless an earlier run did, and returns the binary's path.
-fn build_release(release: &str) -> PathBuf {
+pub fn build_release(release: &str) -> PathBuf {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(release);
     let (archive, program) = (dir.join("source.tar"), dir.join("target/debug/skylark"));
     let run = |command: &mut Command| {

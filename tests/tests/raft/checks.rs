@@ -20,7 +20,7 @@ const MAX_EXAMPLES: usize = 10;
 pub struct Violations(BTreeMap<&'static str, BTreeSet<String>>);
 
 impl Violations {
-    fn add(&mut self, violation: &'static str, subjects: impl IntoIterator<Item = impl ToString>) {
+    pub fn add(&mut self, violation: &'static str, subjects: impl IntoIterator<Item = impl ToString>) {
         for subject in subjects {
             self.0.entry(violation).or_default().insert(subject.to_string());
         }

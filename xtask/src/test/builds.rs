@@ -124,7 +124,7 @@ impl Builds {
     }
 
     /// Returns the path of the `skylark` binary under test.
-    pub(super) fn server(&self) -> PathBuf {
+    pub(crate) fn server(&self) -> PathBuf {
         match self.tier {
             Tier::Basic => native::binary(&self.project, "skylark"),
             Tier::Release => self.project.target.join("release/skylark"),

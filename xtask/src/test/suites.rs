@@ -133,6 +133,11 @@ pub(super) const SUITES: &[Suite] = &[
     })
     .needs(&[Tool::Java, Tool::Host], BLACK_BOX)
     .runs(Schedule::Shared),
+    suite("operations", "random commands and mistakes of an operator, on real processes", |project, run| {
+        run.modules(project, OPERATIONS)
+    })
+    .needs(&[Tool::Java, Tool::Node], &[Build::Nextest, Build::Server, Build::Package])
+    .runs(Schedule::Shared),
     suite("go", "the official Go client", |project, run| run.modules(project, "go"))
         .needs(&[Tool::Go], BLACK_BOX)
         .runs(Schedule::Shared),
@@ -141,6 +146,7 @@ pub(super) const SUITES: &[Suite] = &[
 // The modules in tests/tests of each suite, as regular expressions. The `server` suite has all other modules.
 const JAVA: &str = "java|dedup|mqadmin|clients|transactions|pop|scenarios|tls|users";
 const INTEROP: &str = "bridge::apache|cli_apache|store_interop|deferred_interop|migrate_interop|replication";
+pub(crate) const OPERATIONS: &str = "random_operations";
 const GRPC: &str = "grpc_clients|grpc_examples|message_states";
 
 /// The filterset of the black-box tests.
@@ -170,8 +176,15 @@ pub(super) const LONG_FILES: &[&str] =
 
 /// Returns the suite that runs the module `name` of tests/tests.
 pub(super) fn suite_of_module(name: &str) -> &'static str {
-    let suites =
-        [("java", JAVA), ("interop", INTEROP), ("grpc", GRPC), ("raft", "raft"), ("go", "go"), ("outside", "outside")];
+    let suites = [
+        ("java", JAVA),
+        ("interop", INTEROP),
+        ("grpc", GRPC),
+        ("raft", "raft"),
+        ("operations", OPERATIONS),
+        ("go", "go"),
+        ("outside", "outside"),
+    ];
     let found = suites.iter().find(|(_, modules)| modules.split('|').any(|module| module == name));
     found.map_or("server", |(suite, _)| suite)
 }
@@ -329,7 +342,7 @@ fn unit(project: &Project, run: &Run<'_>) -> Result<()> {
 }
 
 fn server(project: &Project, run: &Run<'_>) -> Result<()> {
-    let others = format!("({JAVA}|{INTEROP}|{GRPC}|raft|go|outside)::");
+    let others = format!("({JAVA}|{INTEROP}|{GRPC}|{OPERATIONS}|raft|go|outside)::");
     let done = if run.builds.tier == Tier::Remaining { basic::SERVER_TESTS } else { &[] };
     run.nextest(project, &format!("{SERVER_TESTS} & !test(/^({})/)", [&[others.as_str()], done].concat().join("|")))
 }

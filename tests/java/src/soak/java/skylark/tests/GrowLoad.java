@@ -16,9 +16,8 @@ import org.apache.rocketmq.common.consumer.ConsumeFromWhere;
 import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageExt;
 
-/** The Java clients of tests/browser/guide-clients.mjs, which describes the messages. They run until the test ends. */
+/** The Java clients of tests/browser/shop-load.mjs, which describes the messages. They run until the test ends. */
 final class GrowLoad {
-    private static final int INTERVAL_MS = 200;
     private static final int DELAY_MS = 3000;
     private static final int KEYS = 4;
     private static final int MAX_ATTEMPTS = 20;
@@ -26,9 +25,10 @@ final class GrowLoad {
     private GrowLoad() {
     }
 
-    static void start(String namesrv, String user, String secret, String caFile) throws MQClientException {
+    static void start(String namesrv, String user, String secret, String caFile, List<String> kinds, int intervalMs)
+        throws MQClientException {
         ProcessHandle.current().parent().ifPresent(test -> test.onExit().thenRun(() -> Runtime.getRuntime().halt(1)));
-        System.setProperty("tls.enable", "true");
+        System.setProperty("tls.enable", Boolean.toString(!caFile.isEmpty()));
         System.setProperty("tls.test.mode.enable", "false");
         System.setProperty("tls.client.authServer", "true");
         System.setProperty("tls.client.trustCertPath", caFile);
@@ -40,6 +40,9 @@ final class GrowLoad {
         awaitNameServer(producer);
 
         DefaultMQPushConsumer concurrent = consumer(clients, "shop-java", "shop-events");
+        if (kinds.contains("job")) {
+            concurrent.subscribe("shop-jobs", "*");
+        }
         concurrent.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {
             messages.forEach(GrowLoad::reportReceived);
             return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
@@ -53,8 +56,8 @@ final class GrowLoad {
         });
         orderly.start();
 
-        for (String kind : List.of("plain", "keyed", "delayed", "lite")) {
-            new Thread(() -> sendForever(producer, kind)).start();
+        for (String kind : kinds) {
+            new Thread(() -> sendForever(producer, kind, intervalMs)).start();
         }
     }
 
@@ -86,21 +89,24 @@ final class GrowLoad {
     }
 
     private static void reportReceived(MessageExt message) {
-        Main.report("received", "body", new String(message.getBody(), StandardCharsets.UTF_8));
+        String body = new String(message.getBody(), StandardCharsets.UTF_8);
+        Main.report("received", "client", "java", "body", body, "at", System.currentTimeMillis());
     }
 
-    private static void sendForever(DefaultMQProducer producer, String kind) {
+    private static void sendForever(DefaultMQProducer producer, String kind, int intervalMs) {
+        long since = System.currentTimeMillis();
         for (int number = 0; ; ) {
             String key = kind.equals("lite") ? "ann" : "key" + number % KEYS;
             String body = "java " + kind + " " + key + " " + number;
             try {
-                Thread.sleep(INTERVAL_MS);
+                Thread.sleep(intervalMs);
                 SendResult result = send(producer, kind, key, body);
                 if (result.getSendStatus() != SendStatus.SEND_OK) {
                     throw new IllegalStateException(result.getSendStatus().name());
                 }
-                Main.report("acked", "body", body, "broker", result.getMessageQueue().getBrokerName());
+                Main.report("acked", "body", body, "since", since, "broker", result.getMessageQueue().getBrokerName());
                 number++;
+                since = System.currentTimeMillis();
             } catch (Exception error) {
                 Main.report("failed", "body", body, "error", error.toString());
             }
@@ -114,6 +120,8 @@ final class GrowLoad {
         } else if (kind.equals("lite")) {
             message.setTopic("shop-inbox");
             message.putUserProperty("__LITE_TOPIC", key);
+        } else if (kind.equals("job")) {
+            message.setTopic("shop-jobs");
         } else if (kind.equals("delayed")) {
             message.setDelayTimeMs(DELAY_MS);
         }

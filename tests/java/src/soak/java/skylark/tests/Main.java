@@ -19,7 +19,7 @@ import java.util.Map;
  *   <li>{@code read HOST:PORT}: reports every message in that broker's topics as {@code stored}, then reports {@code read}.
  * </ul>
  *
- * <p>{@code Main grow NAMESRV USER SECRET CA_FILE} runs {@link GrowLoad} instead, and
+ * <p>{@code Main grow NAMESRV USER SECRET CA_FILE KINDS INTERVAL_MS} runs {@link GrowLoad} instead, and
  * {@code Main history NAMESRV TOPIC...} runs {@link HistoryReader}.
  */
 public final class Main {
@@ -37,7 +37,7 @@ public final class Main {
         System.setProperty("rocketmq.client.rebalance.lockInterval", "2000");
         try {
             if (args[0].equals("grow")) {
-                GrowLoad.start(args[1], args[2], args[3], args[4]);
+                GrowLoad.start(args[1], args[2], args[3], args[4], List.of(args[5].split(",")), Integer.parseInt(args[6]));
                 return;
             }
             if (args[0].equals("history")) {

@@ -1,0 +1,104 @@
+//! Builds a trial's cluster, and draws its steps.
+
+mod brokers;
+mod settings;
+
+use super::Trial;
+use super::facts::{Fact, TOPICS};
+use super::load::{SECRET, USER};
+
+/// A step returns `None`, and changes nothing, if it does not apply to the cluster.
+type Step = fn(&mut Trial) -> Option<()>;
+
+/// The steps with their weights.
+const STEPS: [(Step, usize); 16] = [
+    (Trial::change_user, 4),
+    (Trial::change_permission, 2),
+    (Trial::change_topic, 2),
+    (Trial::move_keys, 2),
+    (Trial::change_group, 2),
+    (Trial::handle_backlog, 2),
+    (Trial::change_setting, 1),
+    (Trial::change_catalog, 1),
+    (Trial::fill_logs, 2),
+    (Trial::block_writes, 1),
+    (Trial::add_broker, 2),
+    (Trial::drain_broker, 3),
+    (Trial::lose_broker, 1),
+    (Trial::restart, 2),
+    (Trial::use_wrong_directory, 3),
+    (Trial::replace_replica, 1),
+];
+
+const QUEUES: &str = "/writeQueues";
+const RETENTION: &str = "/attributes/reserve.time";
+const FOREVER: &str = "2147483647";
+
+impl Trial {
+    pub(super) fn set_up(&mut self) {
+        for _ in 0..self.random.pick(&[1, 2, 2, 2]) {
+            self.start_broker();
+        }
+        self.recover();
+        if self.features.catalog {
+            let owner = self.draw_broker();
+            self.run(&format!("catalog create {owner}"));
+        }
+        for topic in TOPICS {
+            let kind = match topic {
+                "shop-inbox" => "LITE",
+                "shop-orders" if self.features.fifo => "FIFO",
+                _ => "",
+            };
+            let mut line = vec![format!("topic create {topic} --queues 2")];
+            let mut effects = vec![(Fact::Topic(topic, QUEUES), "2")];
+            if !kind.is_empty() {
+                line.push(format!("--type {kind}"));
+                effects.push((Fact::Topic(topic, "/attributes/message.type"), kind));
+            }
+            if self.features.retention {
+                line.push("--retention forever".into());
+                effects.push((Fact::Topic(topic, RETENTION), FOREVER));
+            }
+            if topic == "shop-inbox" || topic != "shop-events" && self.random.one_in(3) {
+                line.push(format!("--broker {}", self.draw_broker()));
+            }
+            self.run(&line.join(" "));
+            self.model.record(&effects, true);
+        }
+        if self.features.users {
+            self.run(&format!("user create {USER} --password {SECRET}"));
+            self.run(&format!("user grant {USER} --topic 'shop-*' --group 'shop-*' --actions pub,sub"));
+            self.run("user create alice --password first");
+            self.model.record(&[(Fact::Password("alice"), "first")], true);
+            self.model.record(&settings::no_permissions("alice"), true);
+        }
+        self.model.record(&[(Fact::Setting("fileReservedTime"), "72")], true);
+        self.recover();
+    }
+
+    pub(super) fn run_step(&mut self) {
+        let steps: Vec<_> = STEPS.into_iter().flat_map(|(step, weight)| vec![step; weight]).collect();
+        while self.random.pick(&steps)(self).is_none() {}
+        if self.load.ledger().may_reorder {
+            self.recover();
+            self.load.check_delivery();
+        }
+    }
+
+    fn draw_broker(&mut self) -> String {
+        let brokers = self.servers.brokers();
+        brokers[self.random.below(brokers.len())].clone()
+    }
+
+    /// Returns Skylark's command, or an equivalent of mqadmin for the cluster or for each master.
+    fn draw_form(&mut self, own: &str, mqadmin: &str) -> String {
+        match self.random.below(4) {
+            0 => format!("{mqadmin} -c DefaultCluster"),
+            1 => own.into(),
+            // Without a catalog, a request to the masters does not reach the NameServers.
+            _ if !self.features.catalog => own.into(),
+            _ => format!("{mqadmin} -b MASTER"),
+        }
+    }
+}
