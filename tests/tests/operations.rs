@@ -10,6 +10,7 @@ use crate::catalog::{INNER, Operator, signs_in, two_brokers};
 use crate::cli_status::{run_ok, topics_and_groups, wait_for_status};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
+const HEART_BEAT: i32 = 34;
 
 #[test]
 fn replicas_accept_the_deletions_that_apache_tools_send_to_all_of_them() {
@@ -89,6 +90,29 @@ fn empty_store_is_a_loss_even_after_a_restart_of_the_namesrv() {
     operator.settled(3);
     assert_eq!(operator.run("consume orders --from earliest --count 4").stdout.lines().count(), 4);
     wait_for_status(&operator.0, INNER, 0, &[]);
+}
+
+/// ORD-1.
+#[test]
+fn push_consumer_of_apache_moves_back_after_an_empty_start() {
+    let mut cluster = Cluster::builder().masters(2).start();
+    let operator = Operator(cluster.namesrv.namesrv.clone(), INNER);
+    wait_for_status(&operator.0, "--expect broker-0,broker-1", 0, &[]);
+    for line in ["catalog create broker-0", "topic create orders --queues 1", "produce orders 1 2 3 4"] {
+        operator.run(line);
+    }
+    wait_for_marks(&cluster, 0, 2);
+    cluster.kill(1);
+    move_store(&cluster, "n1", "volume");
+    cluster.start(1);
+    acknowledge_lost_store(&operator, "broker-1");
+    operator.run("produce orders 5 6");
+
+    let mut java = cluster.node(1).connect();
+    let group = r#"{"groupName":"tests","consumeType":"CONSUME_PASSIVELY","messageModel":"CLUSTERING"}"#;
+    let heartbeat = format!(r#"{{"clientID":"shop","consumerDataSet":[{group}]}}"#);
+    assert_eq!(java.call(HEART_BEAT, &[], heartbeat.as_bytes()).expect("a response").code, 0);
+    assert_eq!(java.pull("orders", 0, 2, 32, "*").expect("a response").next, 0);
 }
 
 #[test]
@@ -220,7 +244,6 @@ fn printed_remedy_completes_a_change_of_a_user_that_reached_one_broker() {
 
 #[test]
 fn moving_keys_warns_of_apache_producers_and_status_reports_their_pause() {
-    const HEART_BEAT: i32 = 34;
     let cluster = Cluster::builder().combined().start();
     let (namesrv, mut java) = (&cluster.namesrv.namesrv, cluster.namesrv.connect());
     run_ok(namesrv, "topic create orders --type FIFO --queues 1");

@@ -615,8 +615,12 @@ fn catalog_from_before_a_rollback_replaces_no_user_until_every_member_follows_it
     assert!(register(&mut namesrv, 1, "a", "10.0.0.1:10911") && register(&mut namesrv, 2, "b", "10.0.0.2:10911"));
 
     let member = |name| Row { definition: Some(Text::from_bytes(ACTIVE.as_bytes())), ..Row::new(Kind::Broker, name) };
-    let user =
-        |name, written_at| Row { definition: users("catalog").value(name), written_at, ..Row::new(Kind::User, name) };
+    let user = |name, written_at| Row {
+        definition: users("catalog").value(name),
+        written_at,
+        restricted_at: -1,
+        ..Row::new(Kind::User, name)
+    };
     let rows = [member("a"), member("b"), user("app", -1), user("other", 1)].into_iter().zip(1..);
     let rows = rows.map(|(row, version)| Arc::new(Row { version, ..row })).collect();
     let mut request = SyncRequest { cluster: "C".into(), rows, ..SyncRequest::default() };

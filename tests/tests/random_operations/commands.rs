@@ -17,7 +17,7 @@ const OUTAGE: Duration = Duration::from_secs(6);
 const UNPREDICTED: [&str; 8] =
     ["dryRun", "deletedOn", "resent", "retryTopics", "dismissed", "remaining", "state", "history"];
 
-/// What happens around a command.
+/// A fault or mistake that accompanies a command.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Mishap {
     None,
@@ -141,12 +141,16 @@ impl Trial {
     /// Runs a command during a mishap, and returns whether it succeeded. Like Apache's `mqadmin -c`, a line with
     /// `MASTER` sends its request to one master after another.
     pub(super) fn attempt(&mut self, line: &str, mut mishap: Mishap) -> bool {
-        let lines = if line.contains("MASTER") {
+        let mut lines = if line.contains("MASTER") {
             self.masters().values().map(|address| line.replace("MASTER", address)).collect()
         } else {
             vec![line.to_owned()]
         };
         let (is_undisturbed, mut is_done) = (matches!(mishap, Mishap::None | Mishap::Repeated), true);
+        if lines.len() > 1 && self.random.one_in(2) {
+            self.servers.log(&format!("# forgotten: {}", lines.remove(self.random.below(lines.len()))));
+            is_done = false;
+        }
         self.begin(mishap);
         for line in lines {
             let prediction =

@@ -15,7 +15,7 @@ const DELAY_MS: u64 = 3000;
 /// The open faults that the test meets. It counts their victims instead of failing. A fix removes its entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KnownFault {
-    /// S3: a full log deletes the retries of a topic that has a retention.
+    /// S3: retries expire after `fileReservedTime`, although their topic has a longer retention.
     RetriesLackRetention,
     /// S4: a drain leaves retained history on the retired broker.
     DrainStrandsHistory,
@@ -31,7 +31,6 @@ struct Sent {
     brokers: Vec<String>,
     is_drained: bool,
     is_destroyed: bool,
-    is_retry_exposed: bool,
 }
 
 impl Sent {
@@ -50,6 +49,8 @@ pub struct Ledger {
     pub is_unplanned: bool,
     /// Whether the current step moves keys without keeping their order, or loses some of their messages.
     pub may_reorder: bool,
+    /// The count in each report of the npm worker's lost retries, for [`KnownFault::RetriesLackRetention`].
+    pub lost_retries: BTreeMap<String, usize>,
     step: usize,
     sent: Vec<Sent>,
     /// The Unix time of each first delivery in ms, by client and body.
@@ -85,7 +86,6 @@ impl Ledger {
                 brokers: vec![text("broker").into()],
                 is_drained: false,
                 is_destroyed: event["since"].as_u64() < self.destroyed_at.get(text("broker")).copied(),
-                is_retry_exposed: false,
             }),
             "failed" => {
                 self.errors.insert(format!("{sender} {kind}"), text("error").into());
@@ -139,11 +139,6 @@ impl Ledger {
         }
     }
 
-    /// Records that the logs were filled, for [`KnownFault::RetriesLackRetention`].
-    pub fn expose_retries(&mut self) {
-        self.sent.iter_mut().for_each(|sent| sent.is_retry_exposed = sent.body.contains("job key0"));
-    }
-
     fn count_victims(&mut self, fault: KnownFault, count: usize) {
         if count > 0 && self.known.insert(fault, count) != Some(count) {
             println!("          # the known fault {fault:?} has cost {count} messages");
@@ -171,7 +166,9 @@ impl Ledger {
                     violations.add("rule 1: a delayed message arrived early", case());
                 }
                 None if sent.is_destroyed => {}
-                None if sent.is_retry_exposed && client == "npm" => retries += 1,
+                None if sent.kind() == "job" && client == "npm" && retries < self.lost_retries.values().sum() => {
+                    retries += 1
+                }
                 None => violations.add("rule 1: an acknowledged message did not arrive", case()),
                 Some(_) => {}
             }

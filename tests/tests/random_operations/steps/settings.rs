@@ -194,6 +194,11 @@ impl Trial {
         Some(())
     }
 
+    fn set_reserved_time(&mut self, hours: &str) {
+        self.run(&format!("admin updateBrokerConfig -k fileReservedTime -v {hours} -c DefaultCluster"));
+        self.model.record(&[(Fact::Setting("fileReservedTime"), hours)], true);
+    }
+
     /// Sends more than `maxLogBytes` to a topic without a retention.
     pub(super) fn fill_logs(&mut self) -> Option<()> {
         const BODY_BYTES: usize = 128 << 10;
@@ -205,11 +210,15 @@ impl Trial {
             .expect("write the file");
         self.run(&format!("topic create bulk --queues 1 --broker {broker}"));
         let mishap = if self.random.one_in(2) { Mishap::WorkerStopped } else { self.draw_mishap() };
+        // A `fileReservedTime` of 0 stands in for the passing of days.
+        let hours = self.random.pick(&["0", "0", "72"]);
+        self.set_reserved_time(hours);
         self.attempt("produce bulk --quiet --timeout 60s < bulk.txt", mishap);
-        self.load.ledger().expose_retries();
         self.recover();
         self.run("admin deleteExpiredCommitLog -c DefaultCluster --yes");
         self.run("topic delete bulk --yes");
+        self.set_reserved_time("72");
+        self.recover();
         self.check_messages();
         Some(())
     }
