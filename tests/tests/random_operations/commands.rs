@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::facts::{Fact, text};
+use super::facts::Fact;
 use super::{Trial, eventually};
 use crate::cli_status::Outcome;
 use crate::raft::TIMEOUT;
@@ -43,7 +43,7 @@ fn exits_within(process: &mut Child, limit: Duration) -> bool {
 
 impl Trial {
     /// Starts a line in the operator's shell.
-    fn spawn(&self, line: &str) -> Child {
+    pub(super) fn spawn(&self, line: &str) -> Child {
         let dir = &self.servers.dir;
         let [stdout, stderr] = ["stdout", "stderr"].map(|name| File::create(dir.join(name)).expect("create a file"));
         let mut shell = Command::new("sh");
@@ -72,12 +72,6 @@ impl Trial {
     /// Runs a command that the transcript omits.
     pub(super) fn query(&self, line: &str) -> Outcome {
         self.finish(self.spawn(&format!("skylark {line}")), TIMEOUT)
-    }
-
-    /// Returns the bodies that a new reader finds within `limit`. The topic is never idle, so the reader does not exit.
-    pub(super) fn read(&self, source: &str, limit: Duration) -> Vec<String> {
-        let output = self.finish(self.spawn(&format!("skylark consume {source} --from earliest --json")), limit).stdout;
-        output.lines().filter_map(|line| Some(text(&serde_json::from_str::<Value>(line).ok()?["body"]))).collect()
     }
 
     pub(super) fn shell(&self, line: &str) {

@@ -1,11 +1,13 @@
 //! Follows the remedies that `status` prints (rule 3), and checks its reports of lost messages (rule 1).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::fs;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
 use super::facts::{TOPICS, entries, text};
+use super::load::Processes;
 use super::servers::Role;
 use super::{Trial, eventually};
 
@@ -101,13 +103,16 @@ impl Trial {
     pub(super) fn check_messages(&self) {
         let end = self.load.ledger().sent_count();
         self.load.check_delivery();
-        let (mut found, mut limit) = (BTreeSet::new(), Duration::ZERO);
+        let readers = TOPICS.map(|topic| {
+            let lite = if topic == "shop-inbox" { "--lite ann" } else { "" };
+            drop(fs::remove_file(self.servers.dir.join(topic)));
+            self.spawn(&format!("skylark consume {topic} {lite} --from earliest > {topic}"))
+        });
+        let _readers = Processes(readers.into());
         eventually(|| {
-            limit += Duration::from_millis(500);
-            for topic in TOPICS {
-                let source = if topic == "shop-inbox" { "shop-inbox --lite ann" } else { topic };
-                found.extend(self.read(source, limit));
-            }
+            let outputs = TOPICS.map(|topic| fs::read_to_string(self.servers.dir.join(topic)).unwrap_or_default());
+            let lines = outputs.iter().flat_map(|output| output.lines());
+            let found = lines.filter_map(|line| Some(line.split_once(char::is_whitespace)?.1.trim())).collect();
             self.load.ledger().check_history(end, &found, self.features.retention)
         });
     }

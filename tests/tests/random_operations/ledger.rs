@@ -181,9 +181,9 @@ impl Ledger {
 
     /// Checks that a new reader has found the first `end` messages. A drain gives up the consumed messages of topics
     /// without a retention, except in lite topics.
-    pub fn check_history(&mut self, end: usize, found: &BTreeSet<String>, has_retention: bool) -> Result<(), String> {
+    pub fn check_history(&mut self, end: usize, found: &BTreeSet<&str>, has_retention: bool) -> Result<(), String> {
         let (mut violations, mut stranded) = (Violations::default(), 0);
-        for sent in self.sent[..end].iter().filter(|sent| !sent.is_destroyed && !found.contains(&sent.body)) {
+        for sent in self.sent[..end].iter().filter(|sent| !sent.is_destroyed && !found.contains(&*sent.body)) {
             if !sent.is_drained || sent.kind() == "lite" {
                 violations.add("rule 1: a retained message is not readable", [sent.describe()]);
             } else if has_retention {

@@ -19,7 +19,7 @@ const INTERVAL_MS: &str = "400";
 pub struct Load {
     ledger: Arc<Mutex<Ledger>>,
     /// Node.js, and then the JVM.
-    processes: Vec<Child>,
+    processes: Processes,
 }
 
 impl Load {
@@ -50,7 +50,7 @@ impl Load {
                     drop(log.write_all((line + "\n").as_bytes()));
                 }
             });
-            self.processes.push(process);
+            self.processes.0.push(process);
         }
     }
 
@@ -59,7 +59,7 @@ impl Load {
     }
 
     pub fn set_worker_running(&self, is_running: bool) {
-        let mut stdin = self.processes[0].stdin.as_ref().expect("stdin is piped");
+        let mut stdin = self.processes.0[0].stdin.as_ref().expect("stdin is piped");
         writeln!(stdin, "{}", if is_running { "startWorker" } else { "stopWorker" }).expect("Node.js is running");
     }
 
@@ -79,9 +79,13 @@ impl Load {
     }
 }
 
-impl Drop for Load {
+/// Processes that are killed on drop.
+#[derive(Default)]
+pub struct Processes(pub Vec<Child>);
+
+impl Drop for Processes {
     fn drop(&mut self) {
-        for process in &mut self.processes {
+        for process in &mut self.0 {
             drop(process.kill());
             drop(process.wait());
         }
