@@ -271,3 +271,13 @@ fn commands_name_a_broker_that_is_down_in_text_and_in_json() {
         refused.code == 1 && refused.json()["complete"] == false && refused.json()["errors"][0]["server"] == "broker-1"
     );
 }
+
+#[test]
+fn printed_remedy_gives_a_topic_one_type() {
+    let (_cluster, operator) = two_brokers();
+    operator.run("topic create orders --type FIFO --broker broker-0");
+    operator.run("topic create orders --type NORMAL --broker broker-1");
+    let remedy = wait_for_status(&operator.0, INNER, 3, &["topics-differ"])["problems"][0]["remedy"].take();
+    operator.run(remedy.as_str().and_then(|it| it.rsplit_once("run: skylark ")).expect("a command").1);
+    wait_for_status(&operator.0, INNER, 0, &[]);
+}

@@ -153,7 +153,14 @@ pub fn override_remedy(view: &CatalogView, row: &Row) -> String {
                 "to give all brokers the {kind} of {latest}, run `{keep}`; to undo its change, run: {}",
                 unify(other)
             ),
-            None => format!("only if all brokers should get the {kind} of {latest}, run: {keep}"),
+            None => {
+                let other = view.members().find(|it| *it != latest && row.value(it).is_some());
+                let other = other.map(|it| format!("to give all brokers the {kind} of {it}, run `{}`; ", unify(it)));
+                format!(
+                    "{}only if all brokers should get the {kind} of {latest}, run: {keep}",
+                    other.unwrap_or_default()
+                )
+            }
         },
     }
 }

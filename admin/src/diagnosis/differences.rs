@@ -49,10 +49,17 @@ pub fn servers_by_cluster<'a>(namesrvs: &[Namesrv], sets: &'a [ReplicaSet]) -> O
 
 pub fn check(cluster: &str, comparison: &Comparison, survey: &Survey, problems: &mut Vec<Problem>) {
     let missing = survey.missing_catalogs.iter().find(|note| note.subject == cluster);
-    let remedy = |first: &Difference| match (survey.catalogs.get(cluster), missing) {
-        (Some(catalog), _) => catalog.remedy(first),
-        (None, Some(note)) => format!("to keep all servers the same, {}", note.remedy),
-        (None, None) => REMEDY.into(),
+    let remedy = |first: &Difference| match (first.partial_guarantee(), survey.catalogs.get(cluster), missing) {
+        (Some(value), ..) => {
+            let (topic, value) = (shell_word(&first.name), shell_word(value));
+            format!(
+                "to use {value} on all brokers, run: skylark topic update {topic} --attribute {}={value}",
+                first.property
+            )
+        }
+        (_, Some(catalog), _) => catalog.remedy(first),
+        (_, None, Some(note)) => format!("to keep all servers the same, {}", note.remedy),
+        (None, None, None) => REMEDY.into(),
     };
     check_missing_users(comparison, &remedy, problems);
     if !comparison.paused_topics.is_empty() {

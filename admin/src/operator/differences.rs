@@ -64,6 +64,14 @@ impl Difference {
         self.values.get("false").filter(|_| self.property == EXISTS).map(Vec::as_slice)
     }
 
+    /// Returns the type or the deduplication that a topic has on only some brokers.
+    pub fn partial_guarantee(&self) -> Option<&str> {
+        let is_guarantee =
+            self.kind == ObjectKind::Topic && ["message.type", "message.dedup"].contains(&&*self.property);
+        let is_neutral = |value| [UNSET, "UNSPECIFIED", "NORMAL", "MIXED", "false"].contains(&value);
+        self.values.keys().map(String::as_str).find(|value| is_guarantee && !is_neutral(*value))
+    }
+
     pub fn to_json(&self) -> Value {
         let Self { kind, name, property, values, .. } = self;
         let values: Value = values.iter().map(|(value, servers)| (value.clone(), servers.clone())).collect();
@@ -199,10 +207,7 @@ impl Comparison {
             let copies =
                 masters.iter().filter_map(|(server, all)| Some((&*server.name, topic_properties(all.get(name)?))));
             for found in differences(ObjectKind::Topic, name, &copies.collect::<Vec<_>>()) {
-                let is_neutral =
-                    |value: &String| [UNSET, "UNSPECIFIED", "NORMAL", "MIXED", "false"].contains(&&**value);
-                let is_fault = ["message.type", "message.dedup"].contains(&&*found.property)
-                    && !found.values.keys().all(is_neutral);
+                let is_fault = found.partial_guarantee().is_some();
                 self.differences.push(Difference { is_fault, ..found });
             }
         }

@@ -99,7 +99,7 @@ impl Cluster {
             });
             if !has_only_skylark {
                 return self.cmd.note(format!(
-                    "warning: if Apache's clients send to {}, those sends fail during the pause and for 45 s after it",
+                    "warning: if Apache's clients send to {}, those sends fail during the pause and for 45 s after it; the property __SHARDINGKEY shortens that",
                     names.join(", ")
                 ));
             }

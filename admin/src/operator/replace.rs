@@ -14,6 +14,7 @@ use skylark_core::wire::body::placement::{
 };
 use skylark_core::wire::body::{ClusterInfo, GroupConfig, KeyValues};
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::names::RESEND_LOG;
 use skylark_core::wire::request::{Admin, Body, Namesrv, Request};
 use skylark_core::wire::types::TopicConfig;
 
@@ -104,7 +105,7 @@ impl Cluster {
             }
         }
         plan.is_known |= !plan.lite_parents.is_empty();
-        let (mut own_topics, mut others) = (Vec::new(), Vec::new());
+        let (mut own_topics, mut others) = (Vec::new(), Vec::<(_, OrdMap<_, _>)>::new());
         for (host, configs) in self.on_each(async |host| self.all_topic_configs(host).await).await {
             let topics = configs.iter().filter(|config| !is_system_topic(&config.name, &registered));
             if host.name == broker {
@@ -132,8 +133,14 @@ impl Cluster {
             }
             plan.groups = values(Kind::Group).flat_map(|value| GroupConfig::decode(value.0.as_bytes())).collect();
         }
+        own_topics.retain(|topic| topic.name != RESEND_LOG);
         let cluster_of = |name: &str| registered.iter().find(|it| it.name == name).map(|it| &it.cluster);
         others.retain(|(host, _)| !plan.is_registered || cluster_of(&host.name) == cluster_of(broker));
+        if !plan.knows_topics {
+            // A former home has a read-only copy of the parent.
+            let copies = plan.lite_parents.iter().filter_map(|name| others.iter().find_map(|(_, all)| all.get(name)));
+            own_topics.extend(copies.map(|copy| TopicConfig { perm: copy.perm | WRITE, ..copy.clone() }));
+        }
         plan.new_placements = self.place_topics(own_topics, others).await?;
         plan.abandoned = match self.broker(broker).filter(|_| plan.is_registered) {
             Some(master) if self.drain_status(master, &[]).await?.is_some() => Some(self.obligations(master).await?),

@@ -249,6 +249,25 @@ fn lite_topics_stay_while_a_drain_waits_for_a_group() {
 }
 
 #[test]
+fn former_home_takes_lite_messages_again_when_the_new_one_is_retired() {
+    let mut cluster = Cluster::builder().masters(2).start();
+    let cli = Cli { namesrv: &cluster.namesrv.namesrv.clone(), brokers: 2, user: None };
+    wait_for_brokers(cli, "broker-0,broker-1");
+    cli.text("topic create inbox --type LITE --broker broker-1");
+    cli.text("topic create audit --broker broker-1");
+    cli.text("produce inbox 0 --lite ann");
+    cli.text("produce audit 1 2");
+    let drain = Running::start(cli, "broker-1");
+    wait_until_only_unread(cli, "broker-1");
+    drop(drain);
+    cli.text("drain broker-1 --undo");
+    assert!(!cli.text("status").contains("inbox"));
+    cluster.stop(0);
+    cli.text("retire broker-0 --yes");
+    assert_eq!(cli.json("produce inbox 1 --lite ann")["broker"], "broker-1");
+}
+
+#[test]
 fn event_ids_of_a_lost_broker_stay_valid_after_its_retirement() {
     let mut cluster = Cluster::builder().masters(2).start();
     let cli = Cli { namesrv: &cluster.namesrv.namesrv.clone(), brokers: 2, user: None };

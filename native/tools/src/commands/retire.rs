@@ -130,7 +130,7 @@ fn describe(plan: &Retirement, offline: &[&str]) -> String {
     }
     if !plan.lite_parents.is_empty() {
         let parents = plan.lite_parents.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
-        sentences.push(format!("The lite topics of {parents} start empty on another broker."));
+        sentences.push(format!("The lite topics of {parents} continue on another broker, without those messages."));
     }
     if !plan.knows_topics {
         sentences.push("If a topic was only on this broker, create it afterward and repeat the command.".into());
