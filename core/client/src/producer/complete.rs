@@ -47,6 +47,8 @@ impl Client {
             Code::FLUSH_SLAVE_TIMEOUT => SendStatus::FlushSlaveTimeout,
             Code::SLAVE_NOT_AVAILABLE => SendStatus::SlaveNotAvailable,
             Code::QUERY_NOT_FOUND if !send.after.is_empty() => {
+                // The former broker of a moved key lacks the message, so the new one may store it.
+                send.pinned_until.take_if(|_| send.keys.first() == Some(&send.after));
                 send.out_of_turn = send.out_of_turn.saturating_add(1);
                 self.producers.wake_next(&mut self.timers, id);
                 return self.try_send(now, id);

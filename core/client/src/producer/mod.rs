@@ -559,20 +559,20 @@ impl Client {
             let broker = queue.as_ref().map(|queue| &queue.broker);
             let is_down = topic.write_queues_on(broker).is_empty();
             // Only the broker that may have the message can recognize its retry.
-            if send.pinned_until.is_some()
-                && broker.is_some()
-                && broker != send.queue.as_ref().map(|queue| &queue.broker)
-            {
-                return self.fail_send(now, id);
-            }
-            if is_down && !topic.write.is_empty() {
+            let has_moved = broker.is_some() && broker != send.queue.as_ref().map(|queue| &queue.broker);
+            let pinned_until = send.pinned_until.filter(|_| has_moved);
+            if let Some(until) = pinned_until {
+                // A send that names itself as its predecessor is acknowledged if it is stored, and is otherwise refused.
+                let Some(key) = send.keys.first().filter(|_| now.mono < until) else { return self.fail_send(now, id) };
+                send.after.clone_from(key);
+            } else if is_down && !topic.write.is_empty() {
                 // The broker may have returned, so the first attempt waits for one more route.
                 let error = no_master(&send.topic, broker.map(|name| &**name));
                 if send.error.replace(error.clone()).is_some() {
                     return self.on_send_failed(now, id, error, false);
                 }
             }
-            queue.filter(|_| is_recent && !is_down)
+            if pinned_until.is_some() { send.queue.clone() } else { queue.filter(|_| is_recent && !is_down) }
         } else if let Some((broker, until)) = send.required_broker(topic, now.mono) {
             let Some(queue) = by_hash(topic.write_queues_on(Some(broker)), send.dedup_hash.unwrap_or(id.0 as i32))
             else {

@@ -279,6 +279,9 @@ impl Cluster {
         if let Some(code) = forced.filter(|code| *code != Code::FLUSH_SLAVE_TIMEOUT) {
             return Self::refuse(code, "injected");
         }
+        if self.dedups && send.after.is_some_and(|key| !key.is_empty() && send.properties.contains(key)) {
+            return Self::refuse(Code::QUERY_NOT_FOUND, "not stored");
+        }
         let key = (address.to_owned(), send.topic.to_owned(), send.queue_id);
         let mut positions = Vec::new();
         let mut first_offset = None;
@@ -303,7 +306,7 @@ impl Cluster {
             unique_key: "".into(),
             recall_handle: "".into(),
             trace_on: true,
-            dedup: None,
+            dedup: self.dedups.then_some(skylark_core::wire::reply::Dedup::New),
         })
     }
 

@@ -96,6 +96,8 @@ struct Cluster {
     forbidden_group: Option<String>,
     /// Error codes with which the next pulls are refused, in order.
     pull_refusals: VecDeque<Code>,
+    /// Whether the brokers claim to recognize repeated sends.
+    dedups: bool,
     /// The number of upcoming pulls that get `PULL_OFFSET_MOVED` with the offset that they requested.
     resets_in_place: u32,
     accepts_tokens: bool,

@@ -629,6 +629,23 @@ fn keyed_send_that_may_be_stored_is_not_repeated_without_deduplication() {
 }
 
 #[test]
+fn keyed_send_in_doubt_follows_its_key_once_the_former_broker_lacks_it() {
+    let mut world = World::new(&["a", "b"]).topic("T", 1);
+    world.cluster.dedups = true;
+    let send = |world: &mut World| {
+        let (now, message) = (world.time(), OutgoingMessage::new("T", "x").by("1"));
+        let id = world.client.send(now, "p", message, &SendOptions::default()).unwrap();
+        world.advance(4_000);
+        world.sent(id).unwrap()[0].queue.broker.clone()
+    };
+    assert_eq!(&*send(&mut world), "b");
+    world.cluster.topics.insert("T".to_owned(), 2);
+    let refusals = [Code::SYSTEM_ERROR, Code::SERVICE_NOT_AVAILABLE, Code::SERVICE_NOT_AVAILABLE];
+    world.cluster.refusals.insert(world.address("b"), refusals.into());
+    assert_eq!(&*send(&mut world), "a");
+}
+
+#[test]
 fn first_send_after_a_freeze_uses_new_connections() {
     let mut world = World::new(&["a"]).topic("T", 1);
     send(&mut world, "T", "before");
