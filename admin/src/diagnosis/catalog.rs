@@ -148,19 +148,16 @@ pub fn override_remedy(view: &CatalogView, row: &Row) -> String {
             format!("to restore the user, run `{keep}`; to delete it everywhere, run: {}", unify(&entry.broker))
         }
         None if has_different_passwords(row) => format!("to use the latest password everywhere, run: {keep}"),
-        None => match unchanged {
-            Some(other) => format!(
+        None => match (unchanged, view.members().find(|it| *it != latest && row.value(it).is_some())) {
+            (Some(other), _) => format!(
                 "to give all brokers the {kind} of {latest}, run `{keep}`; to undo its change, run: {}",
                 unify(other)
             ),
-            None => {
-                let other = view.members().find(|it| *it != latest && row.value(it).is_some());
-                let other = other.map(|it| format!("to give all brokers the {kind} of {it}, run `{}`; ", unify(it)));
-                format!(
-                    "{}only if all brokers should get the {kind} of {latest}, run: {keep}",
-                    other.unwrap_or_default()
-                )
-            }
+            (None, Some(other)) => format!(
+                "to give all brokers the {kind} of {other}, run `{}`; only if all should get that of {latest}, run: {keep}",
+                unify(other)
+            ),
+            (None, None) => format!("only if all brokers should get the {kind} of {latest}, run: {keep}"),
         },
     }
 }
