@@ -167,7 +167,7 @@ impl Ledger {
                 }
                 None if sent.is_destroyed => {}
                 None if sent.kind() == "job" && client == "npm" && retries < self.lost_retries.values().sum() => {
-                    retries += 1
+                    retries += 1;
                 }
                 None => violations.add("rule 1: an acknowledged message did not arrive", case()),
                 Some(_) => {}
