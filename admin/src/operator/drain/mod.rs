@@ -27,6 +27,8 @@ use crate::{AdminResponse, CommandError};
 const KEY_POLL_MS: u64 = 200;
 /// The interval of polls during which sends may be paused, in ms.
 const SHORT_POLL_MS: u64 = 50;
+/// The time in which readers without a group, which brokers do not track, can get the last messages, in ms.
+const READER_GRACE_MS: u64 = 2000;
 const OFFSETS_PER_STEP: usize = 4096;
 
 /// The clock and the progress output of a drain.
@@ -116,6 +118,7 @@ impl<H: DrainHost> Drain<'_, H> {
             if !obligations.is_empty() {
                 return Ok(Some(obligations));
             }
+            self.host.sleep(READER_GRACE_MS).await;
             self.copy_start_offsets(&survey).await?;
             let successor = Some(&*survey.target("")?.broker.name);
             self.cluster.hand_over_catalog(self.broker, successor).await?.inspect(|note| self.host.report(note));
