@@ -124,6 +124,11 @@ impl Selection<'_> {
     }
 }
 
+/// Returns the time in [`DLQ_TIME`] if it is plausible, because a producer can set any property.
+pub(super) fn dead_lettered_at(property: Option<&str>, stored_at: i64) -> i64 {
+    property.and_then(|time| time.parse().ok()).filter(|time| (1..stored_at).contains(time)).unwrap_or(stored_at)
+}
+
 impl DeadLetter<'_> {
     pub fn property(&self, name: &str) -> Option<&str> {
         properties::get(self.record.properties, name)
@@ -136,7 +141,7 @@ impl DeadLetter<'_> {
 
     /// Returns the time at which the message became a dead letter, in Unix ms.
     pub fn dead_lettered_at(&self) -> i64 {
-        self.property(DLQ_TIME).and_then(|time| time.parse().ok()).unwrap_or(self.record.stored_at.0)
+        dead_lettered_at(self.property(DLQ_TIME), self.record.stored_at.0)
     }
 
     fn offset_id(&self) -> String {

@@ -125,8 +125,9 @@ impl Cluster {
             copies.iter().filter(|it| it.id == message.id && it.property(RETRY_TOPIC).is_none_or(is_own)).collect();
         let under = |prefix| copies.iter().filter(move |copy| copy.topic.starts_with(prefix));
         outcome.retries = under(RETRY_PREFIX).map(|copy| copy.stored_at).collect();
-        let original_time = |copy: &MessageCopy| copy.property(DLQ_TIME)?.parse().ok();
-        outcome.dead_lettered_at = under(DLQ_PREFIX).map(|copy| original_time(copy).unwrap_or(copy.stored_at)).max();
+        outcome.dead_lettered_at = under(DLQ_PREFIX)
+            .map(|copy| super::dead_letters::dead_lettered_at(copy.property(DLQ_TIME), copy.stored_at))
+            .max();
         sort(&mut outcome.retries);
         let latest = copies.into_iter().max().cloned();
         outcome.is_final = latest == outcome.latest;

@@ -14,7 +14,8 @@ import { s } from "./strings.ts";
 
 /** Returns the time at which a message became a dead letter, in Unix ms. A move to another broker changes its store time. */
 export function deadLetteredAt(message: DeadLetter): number {
-  return Number(message.properties.DLQ_TIME) || message.storedAt.getTime();
+  const [original, stored] = [Number(message.properties.DLQ_TIME), message.storedAt.getTime()];
+  return original > 0 && original < stored ? original : stored;
 }
 
 function toLine(message: DeadLetter): string {
