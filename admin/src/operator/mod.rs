@@ -50,7 +50,7 @@ pub use catalog::CatalogCopy;
 pub use dead_letters::{DeadLetter, DeadLetterFilter, DeadLetterQueue, Selection, decoded_body, original_topic};
 pub use definitions::Definitions;
 pub use differences::{Comparison, Difference, ObjectKind};
-pub use drain::{Drain, DrainHost, DrainReport};
+pub use drain::{Drain, DrainHost, DrainReport, READER_GRACE_MS};
 pub use edges::EdgeState;
 pub use group::{GroupState, Member, QueueLag, QueueReset, ResetPlan};
 pub use group_settings::{GroupChange, GroupUpdate};

@@ -28,7 +28,7 @@ const KEY_POLL_MS: u64 = 200;
 /// The interval of polls during which sends may be paused, in ms.
 const SHORT_POLL_MS: u64 = 50;
 /// The time in which readers without a group, which brokers do not track, can get the last messages, in ms.
-const READER_GRACE_MS: u64 = 2000;
+pub const READER_GRACE_MS: u64 = 2000;
 const OFFSETS_PER_STEP: usize = 4096;
 
 /// The clock and the progress output of a drain.

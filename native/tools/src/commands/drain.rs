@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use serde_json::{Value, json};
 use skylark_admin::CommandError::{Refused, Usage};
-use skylark_admin::operator::{self, DrainHost, DrainReport, TopicHistory};
+use skylark_admin::operator::{self, DrainHost, DrainReport, READER_GRACE_MS, TopicHistory};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::drain::{DrainState, Obligation, ObligationKind as Kind};
 use skylark_core::wire::codes::Code;
@@ -113,7 +113,8 @@ impl Drain {
 
     async fn run_until_stopped(&self, progress: &Progress) -> Result<(), CommandError> {
         let mut signal = ShutdownSignal::install()?;
-        let timeout = self.timeout.map_or(Duration::MAX, |ms| Duration::from_millis(ms as u64));
+        // The final wait for readers must not use up a short timeout.
+        let timeout = self.timeout.map_or(Duration::MAX, |ms| Duration::from_millis(ms as u64 + READER_GRACE_MS));
         let cause = tokio::select! {
             result = Box::pin(self.run_rounds(progress)) => match result {
                 Ok(()) => return Ok(()),
