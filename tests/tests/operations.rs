@@ -4,10 +4,11 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
+use serde_json::Value;
 use skylark_tests::{Cluster, Server, binary, reserve_address, wait_for};
 
 use crate::catalog::{INNER, Operator, signs_in, two_brokers};
-use crate::cli_status::{run_ok, topics_and_groups, wait_for_status};
+use crate::cli_status::{run, run_ok, topics_and_groups, wait_for_status};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 const HEART_BEAT: i32 = 34;
@@ -46,11 +47,21 @@ fn two_used_brokers() -> (Cluster, Operator) {
 /// Waits until the saved catalog of `node` says that `count` broker names have served a log.
 fn wait_for_marks(cluster: &Cluster, node: usize, count: usize) {
     wait_for("the marks of the stores", TIMEOUT, || {
-        let file: serde_json::Value =
-            serde_json::from_slice(&fs::read(cluster.store(node).join("config/catalog.json")).ok()?).ok()?;
-        let row = file["rows"].as_array()?.iter().find(|row| row["name"] == "rmq_sys_STORES")?;
+        let row = marks(cluster, node)?;
         (row["brokers"].as_array()?.len() == count && !row.to_string().contains(r#"end\":0"#)).then_some(())
     });
+}
+
+fn marks(cluster: &Cluster, node: usize) -> Option<Value> {
+    let file: Value = serde_json::from_slice(&fs::read(cluster.store(node).join("config/catalog.json")).ok()?).ok()?;
+    file["rows"].as_array()?.iter().find(|row| row["name"] == "rmq_sys_STORES").cloned()
+}
+
+/// Waits for problems of these kinds, runs the first one's remedy, and waits for a healthy cluster.
+fn follow_remedy(operator: &Operator, kinds: &[&str]) {
+    let remedy = wait_for_status(&operator.0, INNER, 3, kinds)["problems"][0]["remedy"].take();
+    operator.run(remedy.as_str().and_then(|it| it.rsplit_once("run: skylark ")).expect("a command").1);
+    wait_for_status(&operator.0, INNER, 0, &[]);
 }
 
 fn copy_store(cluster: &Cluster, from: &str, to: &str) {
@@ -161,8 +172,29 @@ fn cloned_or_swapped_store_is_refused_but_a_renamed_one_joins() {
     wait_for_marks(&cluster, 0, 3);
     cluster.start(1);
     wait_for_log(cluster.node(1), "broker-1 has a copy of the store that copy is using");
-    operator.run("retire broker-1 --yes");
+    assert_eq!(operator.run("retire broker-1 --yes --json").json()["renamedTo"], "copy");
     wait_for_status(&operator.0, INNER, 0, &[]);
+    assert!(!operator.run("topic list").stdout.contains("broker-1"));
+}
+
+#[test]
+fn store_that_started_under_the_wrong_name_hides_no_later_loss() {
+    let (mut cluster, operator) = two_used_brokers();
+    let unused = cluster.start_broker("unused", "");
+    wait_for("the mark of the third store", TIMEOUT, || marks(&cluster, 0)?["brokers"].get(2).map(drop));
+    drop(unused);
+    (0..2).for_each(|node| cluster.stop(node));
+    for name in ["broker-1", "unused"] {
+        let refused = cluster.start_broker("n0", &format!("brokerName={name}"));
+        wait_for_log(&refused, &format!("{name} has the store of broker-0"));
+        assert!(refused.stop().success());
+    }
+    cluster.start(0);
+    operator.settled(2);
+    assert!(!operator.try_run("admin topicRoute -t broker-1").stdout.contains("broker-0"));
+    operator.run("retire broker-1 --yes");
+    let problems = wait_for_status(&operator.0, INNER, 3, &["broker-missing", "messages-lost"])["problems"].take();
+    assert_eq!(problems[1]["cause"], "retired");
 }
 
 #[test]
@@ -221,15 +253,10 @@ fn retiring_a_lost_broker_keeps_the_topics_that_only_it_had() {
 #[test]
 fn printed_remedy_completes_a_change_of_a_user_that_reached_one_broker() {
     let (cluster, operator) = two_brokers();
-    let run_remedy = |kinds: &[&str]| {
-        let remedy = wait_for_status(&operator.0, INNER, 3, kinds)["problems"][0]["remedy"].take();
-        operator.run(remedy.as_str().and_then(|it| it.rsplit_once("run: skylark ")).expect("a command").1);
-        wait_for_status(&operator.0, INNER, 0, &[]);
-    };
     let (first, second) = (&cluster.node(0).broker, &cluster.node(1).broker);
     let accepted = || [&operator.0, first, second].map(|address| signs_in(address, "app", "second"));
     operator.run(&format!("admin updateUser -u app -p second -b {first}"));
-    run_remedy(&["users-differ"]);
+    follow_remedy(&operator, &["users-differ"]);
     assert_eq!(accepted(), [true; 3]);
 
     operator.run(&format!("admin deleteUser -u app --yes -b {first}"));
@@ -238,7 +265,7 @@ fn printed_remedy_completes_a_change_of_a_user_that_reached_one_broker() {
     operator.settled(4);
     assert_eq!((accepted(), signs_in(&new.broker, "app", "second")), ([true, false, true], false));
     assert_eq!(operator.try_run("catalog unify user app --from new").code, 1);
-    run_remedy(&["users-missing"; 2]);
+    follow_remedy(&operator, &["users-missing"; 2]);
     assert_eq!(accepted(), [false; 3]);
 }
 
@@ -277,7 +304,5 @@ fn printed_remedy_gives_a_topic_one_type() {
     let (_cluster, operator) = two_brokers();
     operator.run("topic create orders --type FIFO --broker broker-0");
     operator.run("topic create orders --type NORMAL --broker broker-1");
-    let remedy = wait_for_status(&operator.0, INNER, 3, &["topics-differ"])["problems"][0]["remedy"].take();
-    operator.run(remedy.as_str().and_then(|it| it.rsplit_once("run: skylark ")).expect("a command").1);
-    wait_for_status(&operator.0, INNER, 0, &[]);
+    follow_remedy(&operator, &["topics-differ"]);
 }

@@ -5,7 +5,7 @@
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::record::java_hash;
 use skylark_core::time::Unix;
-use skylark_core::wire::body::catalog::{Kind, Text};
+use skylark_core::wire::body::catalog::{Kind, STORES, StoreMark, Text};
 use skylark_core::wire::body::drain::{DrainAction, DrainState, DrainStep, Obligation, ObligationKind};
 use skylark_core::wire::body::losses::{Loss, LossCause, LossTable};
 use skylark_core::wire::body::placement::{
@@ -47,6 +47,10 @@ pub struct Retirement {
     pub abandoned: Option<Vec<Obligation>>,
     /// The histories on the broker, or `None` if it cannot be asked.
     pub history: Option<Vec<TopicHistory>>,
+    /// The broker that runs the retired broker's store under a new name.
+    pub renamed_to: Option<String>,
+    /// Whether another broker's store has the system topic with the retired name.
+    pub has_name_topic: bool,
     /// The losses to report.
     pub losses: Vec<Loss>,
 }
@@ -80,6 +84,12 @@ fn losses(Retirement { broker, abandoned, is_known, .. }: &Retirement) -> Vec<Lo
     losses.collect()
 }
 
+/// Returns whether `config` is the system topic that a broker creates under its name. A renamed store still has it.
+fn is_name_topic(config: &TopicConfig, broker: &str) -> bool {
+    const INHERIT: i32 = 1;
+    config.name == broker && config.perm & INHERIT != 0
+}
+
 impl Cluster {
     /// Computes the effect of retiring `broker`. Fails unless every NameServer responds.
     pub async fn plan_retirement(&self, broker: &str) -> Result<Retirement> {
@@ -106,7 +116,12 @@ impl Cluster {
         }
         plan.is_known |= !plan.lite_parents.is_empty();
         let (mut own_topics, mut others) = (Vec::new(), Vec::<(_, OrdMap<_, _>)>::new());
-        for (host, configs) in self.on_each(async |host| self.all_topic_configs(host).await).await {
+        let mut former_stores = Vec::new();
+        for (host, mut configs) in self.on_each(async |host| self.all_topic_configs(host).await).await {
+            if !is_system_topic(broker, &registered) && configs.iter().any(|config| is_name_topic(config, broker)) {
+                configs.retain(|config| config.name != broker);
+                former_stores.push(&*host.name);
+            }
             let topics = configs.iter().filter(|config| !is_system_topic(&config.name, &registered));
             if host.name == broker {
                 plan.history = Some(self.histories(host, topics.clone()).await?);
@@ -119,8 +134,12 @@ impl Cluster {
         }
         plan.is_registered = registered.iter().any(|other| other.name == broker);
         plan.is_known |= plan.is_registered;
+        plan.has_name_topic = !former_stores.is_empty();
         plan.sole_topics = own_topics.iter().map(|it| it.name.clone()).filter(|it| !plan.topics.contains(it)).collect();
-        if let Some(view) = self.catalog().await.filter(|view| view.members().any(|name| name == broker)) {
+        let catalog = self.catalog().await;
+        // A drain leaves no loss, and an earlier retirement has reported its own.
+        let is_retired = catalog.as_ref().is_some_and(|view| view.is_retired(broker));
+        if let Some(view) = catalog.filter(|view| view.members().any(|name| name == broker)) {
             plan.is_known = true;
             if !plan.is_registered {
                 if view.owner() == broker { view.successor(None) } else { view.owner_address() }?;
@@ -132,7 +151,14 @@ impl Cluster {
                 (own_topics, plan.knows_topics) = (values(Kind::Topic).filter_map(Text::to_topic).collect(), true);
             }
             plan.groups = values(Kind::Group).flat_map(|value| GroupConfig::decode(value.0.as_bytes())).collect();
+            if !former_stores.is_empty() {
+                // The name may have had another store since.
+                let marks = self.cmd.catalog_rows(&view, Some((Kind::Home, STORES))).await?;
+                let id = |name| Some(StoreMark::decode(marks.first()?.value(name)?.0.as_bytes()).ok()?.id);
+                former_stores.retain(|host| id(host).zip(id(broker)).is_none_or(|(own, retired)| own == retired));
+            }
         }
+        plan.renamed_to = former_stores.first().map(|name| (*name).into());
         own_topics.retain(|topic| topic.name != RESEND_LOG);
         let cluster_of = |name: &str| registered.iter().find(|it| it.name == name).map(|it| &it.cluster);
         others.retain(|(host, _)| !plan.is_registered || cluster_of(&host.name) == cluster_of(broker));
@@ -145,8 +171,7 @@ impl Cluster {
         plan.abandoned = match self.broker(broker).filter(|_| plan.is_registered) {
             Some(master) if self.drain_status(master, &[]).await?.is_some() => Some(self.obligations(master).await?),
             Some(_) => None,
-            // A renamed broker still has the system topic with its former name.
-            None => (plan.topics.contains(broker) || self.is_retired(broker).await?).then(Vec::new),
+            None => (plan.renamed_to.is_some() || is_retired || self.is_retired(broker).await?).then(Vec::new),
         };
         plan.topics.extend(plan.new_placements.iter().map(|(topic, _)| topic.name.clone()));
         plan.losses = losses(&plan);
@@ -243,6 +268,13 @@ impl Cluster {
         for address in &self.cmd.namesrvs {
             let request = Request::Namesrv(Namesrv::ForgetBroker { broker: &plan.broker });
             self.record(&format!("NameServer {address}"), self.cmd.send_change(address, &request).await);
+        }
+        // This comes last, because a repeated command needs the topic to recognize a rename.
+        if plan.has_name_topic && self.failures.borrow().is_empty() {
+            let states = self.topic(&plan.broker).await;
+            if states.iter().flat_map(|state| &state.queues).all(|(_, queue)| queue.max == queue.min) {
+                self.delete_topics(&[&plan.broker]).await;
+            }
         }
     }
 

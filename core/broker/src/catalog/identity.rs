@@ -36,11 +36,11 @@ pub(super) fn conflict(
     if let Some((original, _)) = masters.iter().find(is_original) {
         return Some(format!(
             "{name} has a copy of the store that {original} is using, and would deliver its messages again; restart \
-             {name} with its own or an empty data directory, or stop {original} first to rename it"
+             the broker that has the wrong data directory with its own or an empty one, or stop {original} first to rename it"
         ));
     }
     let (former, own) = (&holder.name, holder.store_id.as_ref()?);
-    expected.filter(|mark| former != name && mark.id != *own && mark.end > 0).map(|_| {
+    expected.filter(|mark| former != name && mark.id != *own).map(|_| {
         format!(
             "{name} has the store of {former} instead of its own; restart it with the right data directory, or run \
              `skylark retire {name}` first to give its name to this store"
@@ -94,7 +94,7 @@ mod tests {
             ("a swapped store", "b", Some("x"), Some("y"), ("d", "z"), true),
         ] {
             let holder = Holder { name: "a".into(), store_id: id.map(String::from), ..Holder::default() };
-            let (expected, masters) = (expected.map(|id| mark(id, 0, 9)), [(master.0.into(), master.1.into())]);
+            let (expected, masters) = (expected.map(|id| mark(id, 0, 0)), [(master.0.into(), master.1.into())]);
             assert_eq!(conflict(name, &holder, expected.as_ref(), &masters).is_some(), conflicts, "{case}");
         }
     }

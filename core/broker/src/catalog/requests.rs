@@ -293,6 +293,7 @@ impl<S: Store> Broker<S> {
             (self.tables.catalog, self.tables.holder, self.catalog.role) =
                 (Catalog::default(), Holder::default(), None);
             self.merge_catalog_head(&Head { id: id.into(), ..Head::default() });
+            self.create_system_topics(self.now);
         }
     }
 

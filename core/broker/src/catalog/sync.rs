@@ -245,6 +245,7 @@ impl<S: Store> Broker<S> {
         }
         let former = core::mem::replace(&mut self.tables.holder.name, self.config.name.clone());
         self.mark_catalog_changed(None);
+        self.create_system_topics(self.now);
         if self.tables.catalog.head().owner == former && !registered.contains(&former) {
             self.take_ownership();
             self.set_broker_state(&former, skylark_core::wire::body::catalog::RETIRED);

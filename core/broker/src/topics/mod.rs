@@ -75,8 +75,11 @@ impl<S: Store> Broker<S> {
             (topics::SELF_TEST, 1, read_write)
         };
         let stored_topics = stored_topics.into_iter().map(|(topic, count)| (topic, count, read_write));
-        let system = [(cluster, 16, all), (name, 1, all), (third.into(), count, perm), (replies, 1, read_write)];
-        for (topic, count, perm) in stored_topics.chain(system) {
+        // The topic would mark the store as renamed, so it waits until the cluster has accepted the store under this name.
+        let is_accepted = !self.supports_catalog() || ["", &*name].contains(&&*self.tables.holder.name);
+        let own = is_accepted.then_some((name, 1, all));
+        let system = [Some((cluster, 16, all)), own, Some((third.into(), count, perm)), Some((replies, 1, read_write))];
+        for (topic, count, perm) in stored_topics.chain(system.into_iter().flatten()) {
             if self.tables.topics.get(&topic).is_none() {
                 let key = self.log.topic(&topic);
                 self.tables.topics.set(now.wall, plain_config(&topic, count, perm), key);

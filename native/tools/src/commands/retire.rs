@@ -81,6 +81,7 @@ impl Retire {
             "broker": broker,
             "dryRun": dry_run,
             "known": plan.is_known,
+            "renamedTo": plan.renamed_to,
             "topics": Vec::from_iter(&plan.topics),
             "newPlacements": placements.collect::<Vec<_>>(),
             "offlineEdges": offline,
@@ -106,11 +107,12 @@ impl Retire {
 }
 
 fn describe(plan: &Retirement, offline: &[&str]) -> String {
-    let mut sentences = vec![format!(
-        "broker {} for {}. Bridges stop waiting for it, and its unread messages are never delivered.",
-        plan.broker,
-        pluralize(plan.topics.len(), "topic")
-    )];
+    let subject = format!("broker {} for {}", plan.broker, pluralize(plan.topics.len(), "topic"));
+    if let Some(name) = &plan.renamed_to {
+        return format!("{subject}. Its store continues as {name}.");
+    }
+    let mut sentences =
+        vec![format!("{subject}. Bridges stop waiting for it, and its unread messages are never delivered.")];
     if !offline.is_empty() {
         let (count, names) = (pluralize(offline.len(), "offline edge"), offline[..offline.len().min(10)].join(", "));
         sentences.push(format!("{count} may not have read them, including {}.", names.escape_debug()));
