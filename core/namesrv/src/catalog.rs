@@ -20,6 +20,7 @@ use skylark_core::wire::request::CatalogRequest;
 use skylark_core::wire::sign::Secret;
 use skylark_core::wire::types::RegisterBroker;
 
+use super::departed::Identity;
 use super::{HandlerResult, LiveBroker, NameServer};
 
 /// Maximum number of clusters with a catalog (SEC-10).
@@ -119,15 +120,22 @@ impl NameServer {
 
     /// Refuses a replica that missed its broker's retirement. In the routes, it would take keys that no master serves.
     pub(super) fn check_not_retired(&self, broker: &RegisterBroker) -> Result<(), Refusal> {
-        let state = self.catalog(&broker.cluster).and_then(|copy| copy.get(Kind::Broker, &broker.name));
-        if broker.id == 0
-            || !state.is_some_and(|row| catalog::is_retirement(row))
-            || self.routes.has_broker(&broker.name)
-        {
+        if broker.id == 0 || !self.is_retired(&broker.cluster, &broker.name) || self.routes.has_broker(&broker.name) {
             return Ok(());
         }
         let reason = "this broker name is retired; stop this replica, or to use the name again, start its master or a majority of its Raft group";
         Err(Refusal::new(Code::ILLEGAL_OPERATION, reason))
+    }
+
+    /// Returns whether no one expects a replica back. It may have registered before this NameServer had the catalog.
+    pub(super) fn is_retired_replica(&self, identity: &Identity) -> bool {
+        identity.id != 0 && self.is_retired(&identity.cluster, &identity.name)
+    }
+
+    fn is_retired(&self, cluster: &str, name: &str) -> bool {
+        self.catalog(cluster)
+            .and_then(|copy| copy.get(Kind::Broker, name))
+            .is_some_and(|row| catalog::is_retirement(row))
     }
 
     fn catalog_status(&self, cluster: &str) -> CatalogStatus {

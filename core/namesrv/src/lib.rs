@@ -235,7 +235,7 @@ impl NameServer {
     /// Records the departure of the broker at `address`. Must be called before the broker is removed from the routes.
     fn record_departure(&mut self, now: Now, address: &str, reason: Reason) {
         let Some(LiveBroker { identity, .. }) = self.live.get(address) else { return };
-        if self.routes.holder(&identity.name, identity.id) == Some(address) {
+        if self.routes.holder(&identity.name, identity.id) == Some(address) && !self.is_retired_replica(identity) {
             self.departed.add(now, address, identity, reason);
         } else {
             self.departed.set_reason(address, reason);
@@ -246,7 +246,7 @@ impl NameServer {
         let removed = self.routes.unregister(cluster, name, address, id);
         if removed.is_none() {
             self.departed.set_reason(address, Reason::Unregistered);
-        } else if let Some(live) = self.live.remove(address) {
+        } else if let Some(live) = self.live.remove(address).filter(|live| !self.is_retired_replica(&live.identity)) {
             self.departed.add(now, address, &live.identity, Reason::Unregistered);
         }
         self.on_brokers_removed(removed);

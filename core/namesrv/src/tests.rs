@@ -492,6 +492,23 @@ fn dead_raft_leader_stays_listed_after_its_successor_registers() {
 }
 
 #[test]
+fn follower_of_a_retired_broker_is_not_expected_back() {
+    use skylark_core::wire::body::catalog::{Kind, RETIRED, Row, SyncRequest};
+    use skylark_core::wire::request::CatalogRequest;
+
+    let mut namesrv = NameServer::new(NamesrvConfig::default(), NOW);
+    (0..2).for_each(|id| join(&mut namesrv, id as u64 + 1, id, 0));
+    let row = Row { version: 1, definition: Some(RETIRED.into()), ..Row::new(Kind::Broker, "a") };
+    let mut request = SyncRequest { cluster: "C".into(), rows: vec![Arc::new(row)], ..SyncRequest::default() };
+    request.stamp.head.id = "1".into();
+    let body = skylark_core::catalog::seal::seal(None, request.encode());
+    call_namesrv(&mut namesrv, 9, &Request::Catalog(CatalogRequest::Sync { sealed_by: None, body: Body(&body) }));
+    (1..=2).for_each(|conn| namesrv.handle_closed(NOW, ConnId(conn)));
+    // The master's entry stays until its drain has completed.
+    assert_eq!(departed(&mut namesrv), ["0 h:1 disconnected"]);
+}
+
+#[test]
 fn number_of_departed_brokers_is_limited() {
     // This test covers guarantee SEC-10.
     let mut namesrv = NameServer::new(NamesrvConfig::default(), NOW);
