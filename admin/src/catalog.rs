@@ -2,14 +2,17 @@
 //!
 //! A cluster of an earlier release or with Apache's NameServers has no catalog. Its commands go to each server instead.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 
 use skylark_core::ids::RequestId;
+use skylark_core::ordered::OrdSet;
 use skylark_core::wire::body::BrokerData;
 use skylark_core::wire::body::catalog::{CatalogFile, CatalogStatus, Kind, RETIRED, Row};
 use skylark_core::wire::request::{Body, CatalogRequest, Request};
 use skylark_core::wire::sign;
 
+use crate::operator::Cluster;
 use crate::transport::request_name;
 use crate::{CommandError, Invocation};
 
@@ -61,25 +64,34 @@ impl CatalogView {
         self.status.brokers.iter().any(|(name, state)| name == broker && state == RETIRED)
     }
 
+    /// Returns whether a server with this status has the catalog of another cluster.
+    pub(crate) fn is_foreign(&self, status: &CatalogStatus) -> bool {
+        !status.stamp.head.id.is_empty() && status.stamp.head.id != self.status.stamp.head.id
+    }
+
     /// Returns the members that have no registered replica.
     pub fn absent(&self) -> impl Iterator<Item = &str> {
         self.members().filter(|name| self.brokers.iter().all(|broker| broker.name != *name))
     }
 }
 
+/// Returns the latest copy of the catalog that most of these servers have. One of them may have that of another cluster.
+pub(crate) fn prevailing<'a>(statuses: &[&'a CatalogStatus]) -> Option<&'a CatalogStatus> {
+    let count = |id: &str| statuses.iter().filter(|other| other.stamp.head.id == id).count();
+    let copies = statuses.iter().copied().filter(|status| !status.stamp.head.id.is_empty());
+    copies.max_by_key(|CatalogStatus { stamp, .. }| (count(&stamp.head.id), stamp.head.epoch, stamp.version))
+}
+
 impl Invocation {
     /// Returns the catalog of `brokers`, if they belong to one cluster and it has one.
     pub(crate) async fn find_catalog(&self, brokers: &[BrokerData], namesrvs: &[String]) -> Option<CatalogView> {
         let cluster = &brokers.first().filter(|first| brokers.iter().all(|it| it.cluster == first.cluster))?.cluster;
-        let mut latest = CatalogStatus::default();
-        let age = |status: &CatalogStatus| (status.stamp.head.epoch, status.stamp.version);
+        let mut statuses = Vec::new();
         for address in namesrvs {
-            let status = self.catalog_status(address, cluster, None).await.unwrap_or_default();
-            if age(&status) > age(&latest) {
-                latest = status;
-            }
+            statuses.extend(self.catalog_status(address, cluster, None).await);
         }
-        let view = CatalogView { cluster: cluster.clone(), status: latest, brokers: brokers.into() };
+        let status = prevailing(&statuses.iter().collect::<Vec<_>>())?.clone();
+        let view = CatalogView { cluster: cluster.clone(), status, brokers: brokers.into() };
         (!view.owner().is_empty()).then_some(view)
     }
 
@@ -101,11 +113,42 @@ impl Invocation {
         view: &CatalogView,
         item: Option<(Kind, &str)>,
     ) -> Result<Vec<Arc<Row>>, CommandError> {
-        let address =
-            view.owner_address().or_else(|error| view.members().find_map(|name| view.master(name)).ok_or(error))?;
-        let request =
-            CatalogRequest::Rows { kind: item.map_or("", |(kind, _)| kind.name()), name: item.map(|(_, name)| name) };
-        Ok(CatalogFile::decode(&self.request(address, &Request::Catalog(request)).await?.body)?.rows)
+        let (kind, name) = (item.map_or("", |(kind, _)| kind.name()), item.map(|(_, name)| name));
+        for address in [view.owner()].into_iter().chain(view.members()).filter_map(|name| view.master(name)) {
+            let response = self.request(address, &Request::Catalog(CatalogRequest::Rows { kind, name })).await?;
+            let file = CatalogFile::decode(&response.body)?;
+            if file.head.id == view.status.stamp.head.id {
+                return Ok(file.rows);
+            }
+        }
+        Err(CommandError::Failed("no running master has the cluster's catalog; see `skylark status`".into()))
+    }
+
+    /// Completes a change that the running masters have got, by repeating it as an operation that the catalog records for
+    /// the `absent` brokers. Warns if that is not possible.
+    pub(crate) async fn extend_to_absent(&self, absent: &OrdSet<String>, operation: impl AsyncFnOnce(&Cluster)) {
+        if absent.is_empty() {
+            return;
+        }
+        let cmd = Self { notes: RefCell::default(), ..self.clone() };
+        if let Ok(cluster) = Cluster::discover(cmd, &[], None).await
+            && cluster.catalog().await.is_some_and(|view| view.owner_address().is_ok())
+            && cluster.failures().is_empty()
+        {
+            operation(&cluster).await;
+            if cluster.failures().is_empty() {
+                return self.notes.borrow_mut().extend(cluster.take_notes());
+            }
+        }
+        self.note_missed(absent);
+    }
+
+    pub(crate) fn note_missed(&self, absent: &OrdSet<String>) {
+        for name in absent {
+            self.note(format!(
+                "warning: broker {name} is down and misses the change; repeat the command when it is back"
+            ));
+        }
     }
 
     /// Makes the broker at `address` apply `request` to the whole cluster. Returns the version that has the change.
@@ -137,5 +180,21 @@ impl Invocation {
             self.note(format!("{name} does not have the change yet; `skylark status` shows when it has caught up"));
         }
         !is_behind
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_catalog_of_most_servers_prevails() {
+        let statuses = [("", 0), ("", 0), ("own", 2), ("own", 1), ("foreign", 9)].map(|(id, version)| {
+            let mut status = CatalogStatus::default();
+            (status.stamp.head.id, status.stamp.version) = (id.into(), version);
+            status
+        });
+        assert_eq!(prevailing(&statuses.each_ref()), Some(&statuses[2]));
+        assert_eq!(prevailing(&statuses.each_ref()[..2]), None);
     }
 }

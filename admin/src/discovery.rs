@@ -1,6 +1,7 @@
 //! Finds the servers of a cluster: the registered brokers, the brokers that have left, and the hosts of a topic.
 
 use serde_json::Value;
+use skylark_core::ordered::OrdSet;
 use skylark_core::sorted::sort;
 use skylark_core::wire::body::placement::decode_route;
 use skylark_core::wire::body::{BrokerData, ClusterInfo};
@@ -90,8 +91,15 @@ impl Invocation {
     /// Returns the name and address of each target master: the broker given by `-b`, the masters of the cluster given
     /// by `-c`, or else all masters.
     pub(crate) async fn masters(&self) -> Result<Vec<(String, String)>, CommandError> {
+        let (masters, absent) = self.masters_and_absent().await?;
+        self.note_absent(&mut absent.iter(), &[]);
+        Ok(masters)
+    }
+
+    /// Like [`Self::masters`], but returns the target brokers that have no master, instead of warning about them.
+    pub(crate) async fn masters_and_absent(&self) -> Result<(Vec<(String, String)>, OrdSet<String>), CommandError> {
         if let Some(address) = self.get("brokerAddr").or_else(|| self.get("broker")) {
-            return Ok(vec![(address.to_owned(), address.to_owned())]);
+            return Ok((vec![(address.to_owned(), address.to_owned())], OrdSet::new()));
         }
         let cluster_filter = self.get("clusterName").or_else(|| self.get("cluster"));
         let mut brokers = self.clusters().await?.brokers;
@@ -102,9 +110,9 @@ impl Invocation {
         if masters.is_empty() {
             return Err(no_brokers(cluster_filter));
         }
-        let departed = self.departed(cluster_filter).await;
-        self.note_absent(&mut brokers.iter().map(|broker| &broker.name).chain(&departed), &masters);
-        Ok(masters)
+        let known = brokers.into_iter().map(|broker| broker.name).chain(self.departed(cluster_filter).await);
+        let absent = known.filter(|name| masters.iter().all(|(other, _)| other != name)).collect();
+        Ok((masters, absent))
     }
 
     /// Returns the name and address of each master that hosts the topic.

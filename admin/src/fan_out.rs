@@ -156,7 +156,7 @@ impl FanOut {
     pub(crate) async fn use_catalog(&mut self, cmd: &Invocation, scope: Scope<'_>) -> Result<(), CommandError> {
         let covers = |status: &CatalogStatus| status.shares_users || scope == Scope::Settings;
         let Some(view) = self.catalog.clone().filter(|view| covers(&view.status)) else { return Ok(()) };
-        let (mut following, mut unreachable) = (Vec::new(), Vec::new());
+        let (mut following, mut unreachable, mut is_owner_foreign) = (Vec::new(), Vec::new(), false);
         for Target { address, .. } in &self.targets {
             match cmd.catalog_status(address, &view.cluster, None).await {
                 Ok(status) if status.stamp.head.id == view.status.stamp.head.id && covers(&status) => {
@@ -167,6 +167,7 @@ impl FanOut {
                     following.push(address.clone());
                 }
                 Err(CommandError::Failed(_)) => unreachable.push(address.clone()),
+                Ok(status) if view.is_foreign(&status) => is_owner_foreign |= view.owner_address() == Ok(address),
                 // The owner refuses the caller or runs an earlier release, which the plain request reveals.
                 _ if view.owner_address() == Ok(address) => return Ok(()),
                 _ => {}
@@ -191,7 +192,11 @@ impl FanOut {
             self.writers
                 .extend(view.brokers.iter().filter_map(BrokerData::master).filter(is_following).map(String::from));
             if scope != Scope::Lockout || self.writers.is_empty() {
-                return Err(view.owner_down());
+                let foreign = format!(
+                    "this change needs {}, which owns the catalog but has the store of another cluster; see `skylark status`",
+                    view.owner()
+                );
+                return Err(if is_owner_foreign { CommandError::Failed(foreign) } else { view.owner_down() });
             }
         }
         let is_member = |name: &str| {

@@ -8,6 +8,7 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::RETRY_PREFIX;
 use skylark_core::wire::request::{Admin, Body, Group, Pop, Request};
 
+use super::operator::{Cluster, GroupChange};
 use super::{CommandError, CommandOutput, Invocation, pluralize, signed_attributes};
 
 /// Returns the broker given by `-b`, or else the masters that host the consumer group's retry topic.
@@ -42,22 +43,37 @@ pub(super) async fn update(cmd: &Invocation) -> Result<CommandOutput, CommandErr
         ..defaults
     };
     let body = config.encode();
-    let masters = cmd.masters().await?;
+    let (masters, absent) = cmd.masters_and_absent().await?;
     for (_, address) in &masters {
         cmd.send_change(address, &Request::Group(Group::Update { config: Body(&body) })).await?;
     }
+    let copy = async |cluster: &Cluster| {
+        let mut plan = cluster.plan_group_change(name, &GroupChange::default(), true).await;
+        if let [running, others @ ..] = &mut *plan {
+            let absent = others.iter_mut().filter(|update| update.broker.address.is_empty());
+            absent.for_each(|update| update.after.clone_from(&running.after));
+        }
+        cluster.update_group(plan).await;
+    };
+    cmd.extend_to_absent(&absent, copy).await;
     Ok(CommandOutput::Done(format!("updated consumer group {name} on {}", pluralize(masters.len(), "broker"))))
 }
 
 pub(super) async fn delete(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let (group, clean_offset) = (cmd.require("groupName")?, cmd.parsed("removeOffset", false)?);
     cmd.require_target()?;
-    let masters = cmd.masters().await?;
+    let (masters, absent) = cmd.masters_and_absent().await?;
     for (_, address) in &masters {
         cmd.send_change(address, &Request::Group(Group::Delete { group, clean_offset })).await?;
         for topic in [format!("{RETRY_PREFIX}{group}"), format!("%DLQ%{group}")] {
             cmd.send_change(address, &Request::Admin(Admin::DeleteTopic { topic: &topic })).await?;
         }
+    }
+    // A deletion in the catalog always removes the offsets.
+    if clean_offset {
+        cmd.extend_to_absent(&absent, async |cluster| cluster.delete_group(group).await).await;
+    } else {
+        cmd.note_missed(&absent);
     }
     for address in &cmd.namesrvs {
         for topic in [format!("{RETRY_PREFIX}{group}"), format!("%DLQ%{group}")] {

@@ -7,6 +7,7 @@ use skylark_core::wire::body::TopicRoute;
 use skylark_core::wire::request::{Admin, Boundary, Namesrv, QueueRef, Request};
 use skylark_core::wire::types::TopicConfig;
 
+use super::operator::{Cluster, TopicChange};
 use super::reads::route_request;
 use super::{CommandError, CommandOutput, Invocation, pluralize, unreadable_queues_warning};
 
@@ -117,7 +118,7 @@ pub(super) async fn update(cmd: &Invocation) -> Result<CommandOutput, CommandErr
 }
 
 async fn apply_config(cmd: &Invocation, config: TopicConfig) -> Result<CommandOutput, CommandError> {
-    let (masters, mut unreadable) = (cmd.masters().await?, Vec::new());
+    let ((masters, absent), mut unreadable) = (cmd.masters_and_absent().await?, Vec::new());
     for (_, address) in &masters {
         // A user who may update a topic may lack the permission to read its stats.
         if let Ok(stats) = cmd.topic_stats(address, &config.name).await {
@@ -130,6 +131,14 @@ async fn apply_config(cmd: &Invocation, config: TopicConfig) -> Result<CommandOu
         cmd.note(line);
     }
     let (read, write) = (config.read_queues, config.write_queues);
+    let change = TopicChange {
+        read_queues: Some(read),
+        write_queues: Some(write),
+        perm: Some(config.perm),
+        order: Some(config.order),
+        attributes: config.attributes,
+    };
+    extend_to_absent(cmd, &absent, &config.name, &change, true).await;
     let (name, perm) = (&config.name, config.perm);
     Ok(CommandOutput::Done(format!(
         "topic {name} now has {read} read and {} (permission {perm}) on {}",
@@ -140,8 +149,8 @@ async fn apply_config(cmd: &Invocation, config: TopicConfig) -> Result<CommandOu
 
 pub(super) async fn update_perm(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let (topic, perm) = (cmd.require("topic")?, cmd.parsed("perm", 6)?);
-    let mut changed = 0;
-    for (_, address) in cmd.masters().await? {
+    let ((masters, absent), mut changed) = (cmd.masters_and_absent().await?, 0);
+    for (_, address) in masters {
         if let Some(config) = cmd.topic_configs(&address).await?.into_iter().find(|config| config.name == topic) {
             let config = TopicConfig { perm, ..config };
             cmd.send_change(&address, &Request::UpdateTopic { config }).await?;
@@ -149,18 +158,29 @@ pub(super) async fn update_perm(cmd: &Invocation) -> Result<CommandOutput, Comma
         }
     }
     if changed == 0 {
+        cmd.note_missed(&absent);
         return Err(CommandError::Failed(format!(
             "topic {topic} not found on the selected brokers; list its brokers with topicRoute"
         )));
     }
+    extend_to_absent(cmd, &absent, topic, &TopicChange { perm: Some(perm), ..TopicChange::default() }, false).await;
     Ok(CommandOutput::Done(format!("topic {topic} has permission {perm} on {}", pluralize(changed, "broker"))))
+}
+
+async fn extend_to_absent(cmd: &Invocation, absent: &OrdSet<String>, topic: &str, change: &TopicChange, create: bool) {
+    let update = async |cluster: &Cluster| {
+        cluster.update_topic(cluster.plan_topic_change(topic, change, create).await).await;
+    };
+    cmd.extend_to_absent(absent, update).await;
 }
 
 pub(super) async fn delete(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let (topic, cluster) = (cmd.require("topic")?, cmd.require("clusterName")?);
-    for (_, address) in cmd.masters().await? {
+    let (masters, absent) = cmd.masters_and_absent().await?;
+    for (_, address) in masters {
         cmd.send_change(&address, &Request::Admin(Admin::DeleteTopic { topic })).await?;
     }
+    cmd.extend_to_absent(&absent, async |cluster| cluster.delete_topics(&[topic]).await).await;
     for address in &cmd.namesrvs {
         let request = Namesrv::DeleteTopic { topic, cluster: Some(cluster) };
         cmd.send_change(address, &Request::Namesrv(request)).await?;

@@ -198,6 +198,67 @@ fn store_that_started_under_the_wrong_name_hides_no_later_loss() {
 }
 
 #[test]
+fn owner_on_the_store_of_another_cluster_is_reported_and_undoes_no_lockout() {
+    let (mut other, other_operator) = two_brokers();
+    other_operator.run("user create eve --password secret");
+    other.stop(0);
+    let (mut cluster, operator) = two_used_brokers();
+    cluster.stop(0);
+    move_store(&cluster, "n0", "own");
+    fs::rename(other.store(0), cluster.store(0)).expect("move the store");
+    cluster.start(0);
+    wait_for("the report", TIMEOUT, || {
+        let problems = operator.try_run("status --json").json()["problems"].take();
+        let problems = problems.as_array()?;
+        let names_join = |problem: &Value| problem["remedy"].to_string().contains("catalog join broker-0");
+        (problems.iter().any(|problem| problem["kind"] == "foreign-store") && problems.iter().all(names_join))
+            .then_some(())
+    });
+    assert!(operator.run("catalog join broker-0 --dry-run").stdout.contains("reported as lost"));
+    assert!(operator.try_run("user create bob --password secret").stderr.contains("store of another cluster"));
+    operator.run("user delete app --yes");
+
+    cluster.stop(0);
+    move_store(&cluster, "n0", "foreign");
+    move_store(&cluster, "own", "n0");
+    cluster.start(0);
+    operator.settled(3);
+    wait_for_status(&operator.0, INNER, 0, &[]);
+    for address in [&operator.0, &cluster.node(0).broker, &cluster.node(1).broker] {
+        assert!(!signs_in(address, "app", "first"), "{address}");
+    }
+}
+
+#[test]
+fn cluster_wide_admin_commands_reach_a_broker_that_is_down() {
+    let (mut cluster, operator) = two_brokers();
+    for line in ["topic create old", "topic create grown --queues 1", "topic create closed", "group create old"] {
+        operator.run(line);
+    }
+    operator.settled(3);
+    cluster.stop(1);
+    for line in [
+        "deleteTopic -t old --yes",
+        "updateTopic -t grown -r 3 -w 3",
+        "updateTopicPerm -t closed -p 4",
+        "deleteSubGroup -g old -r true --yes",
+        "updateSubGroup -g new -r 77",
+    ] {
+        let outcome = operator.run(&format!("admin {line} -c DefaultCluster"));
+        assert!(outcome.stderr.contains("broker-1 is unavailable, and gets the change"), "{line}: {outcome:?}");
+    }
+    let kept_offsets = operator.run("admin deleteSubGroup -g other --yes -c DefaultCluster");
+    assert!(kept_offsets.stderr.contains("repeat the command"), "{kept_offsets:?}");
+    cluster.start(1);
+    operator.settled(3);
+    assert_eq!(wait_for_status(&operator.0, INNER, 0, &[])["differences"], serde_json::json!([]));
+    for kind in ["topic", "group"] {
+        assert!(operator.try_run(&format!("{kind} describe old")).stderr.contains("not found"), "{kind}");
+    }
+    assert_eq!(operator.run("group describe new --json").json()["settings"][1]["retryMaxTimes"], 77);
+}
+
+#[test]
 fn raft_group_has_lost_its_store_only_if_all_nodes_have() {
     let mut group = Cluster::builder().raft(3).settings("createCatalog=true\n").start();
     let operator = Operator(group.namesrv.namesrv.clone(), INNER);

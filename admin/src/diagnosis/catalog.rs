@@ -4,13 +4,16 @@ use std::sync::Arc;
 
 use skylark_core::ordered::OrdMap;
 use skylark_core::wire::body::BrokerData;
-use skylark_core::wire::body::catalog::{Kind, PASSWORDS_DIFFER, Row};
+use skylark_core::wire::body::catalog::{CatalogStatus, Kind, PASSWORDS_DIFFER, Row};
 
 use super::differences::{CHANGE_DELAY, servers_by_cluster};
 use super::survey::{Namesrv, ReplicaSet};
 use super::{Health, Problem, abbreviate};
-use crate::operator::{CatalogCopy, Difference, Server, join_all};
+use crate::catalog::prevailing;
+use crate::operator::{CatalogCopy, Difference, Server, ServerRole, join_all};
 use crate::{CatalogView, Invocation};
+
+const DIRECTORY_REMEDY: &str = "restart each server that has the wrong data directory with its own or an empty one";
 
 pub struct CatalogSurvey {
     pub view: CatalogView,
@@ -31,11 +34,10 @@ pub async fn collect(
             status: cmd.catalog_status(&server.address, cluster, None).await,
         };
         let mut copies = join_all(servers.iter().map(read)).await;
-        let statuses = || copies.iter().flat_map(|copy| &copy.status).filter(|it| !it.stamp.head.id.is_empty());
-        // The NameServers come last, and their cluster ID counts.
-        let id = statuses().next_back().map(|status| &status.stamp.head.id);
-        let own = statuses().filter(|status| Some(&status.stamp.head.id) == id);
-        let Some(status) = own.max_by_key(|it| (it.stamp.head.epoch, it.stamp.version)).cloned() else {
+        let on_namesrvs = copies.iter().filter(|copy| is_namesrv(&copy.server)).flat_map(|copy| &copy.status);
+        let id = prevailing(&on_namesrvs.collect::<Vec<_>>()).map(|status| &status.stamp.head.id);
+        let own = copies.iter().flat_map(|copy| &copy.status).filter(|it| id.is_none_or(|id| it.stamp.head.id == *id));
+        let Some(status) = prevailing(&own.collect::<Vec<_>>()).cloned() else {
             notes.extend(missing_catalog(cluster, &copies, sets));
             continue;
         };
@@ -54,6 +56,10 @@ pub async fn collect(
         surveys.insert(cluster.into(), CatalogSurvey { view, copies, overrides });
     }
     (surveys, notes)
+}
+
+fn is_namesrv(server: &Server) -> bool {
+    matches!(server.role, ServerRole::Namesrv | ServerRole::SharedNamesrv)
 }
 
 /// Returns the note for a cluster without a catalog, unless a server does not support one.
@@ -76,6 +82,16 @@ fn missing_catalog(cluster: &str, copies: &[CatalogCopy], sets: &[ReplicaSet]) -
 pub fn check(CatalogSurvey { view, copies, overrides }: &CatalogSurvey, problems: &mut Vec<Problem>) {
     for copy in copies {
         let Some(problem) = copy.problem(&view.status) else { continue };
+        if copy.has_foreign_store(view) {
+            let message = format!("{} has the store of another cluster instead of its own", copy.server.name);
+            problems.push(Problem::degraded("foreign-store", &copy.server.address, message, join_remedy(view, copy)));
+            continue;
+        }
+        if is_namesrv(&copy.server) && copy.status.as_ref().is_ok_and(|status| view.is_foreign(status)) {
+            let message = format!("{} has the catalog of another cluster", copy.server.name);
+            problems.push(Problem::degraded("foreign-store", &copy.server.address, message, DIRECTORY_REMEDY));
+            continue;
+        }
         let message = format!("{} does not follow the catalog: {problem}", copy.server.name);
         let remedy = "if this lasts, read the brokers' logs, and check their namesrvAddr and inner credentials";
         // Commands still reach a server that cannot follow a catalog, and the comparison shows what it lacks.
@@ -116,11 +132,37 @@ pub fn check(CatalogSurvey { view, copies, overrides }: &CatalogSurvey, problems
 
 impl CatalogSurvey {
     /// Returns the remedy for a difference between servers.
-    pub(super) fn remedy(&self, Difference { kind, name, .. }: &Difference) -> String {
+    pub(super) fn remedy(&self, difference: &Difference) -> String {
+        // The catalog cannot unify the items of a broker that has yet to join it.
+        let must_join = |status: &CatalogStatus| {
+            status.stamp.head.id != self.view.status.stamp.head.id
+                && status.error.as_ref().is_some_and(|error| error.contains("catalog join"))
+        };
+        let mut masters = self.copies.iter().filter(|copy| copy.server.role == ServerRole::Master);
+        if let Some(copy) = masters.find(|copy| copy.status.as_ref().is_ok_and(must_join)) {
+            return join_remedy(&self.view, copy);
+        }
+        let Difference { kind, name, .. } = difference;
         let kind = Kind::parse(kind.name()).unwrap_or_default();
         let row = self.overrides.iter().flatten().find(|row| row.kind == kind && row.name == *name);
+        // The user has no override and no definition, so it comes from outside the catalog.
+        if row.is_none()
+            && difference.missing_on().is_some_and(|servers| servers.iter().any(|it| it == self.view.owner()))
+        {
+            return format!("if this lasts, {DIRECTORY_REMEDY}, or delete the user on the servers that have it");
+        }
         override_remedy(&self.view, row.map_or(&Row::new(kind, name), |row| row))
     }
+}
+
+fn join_remedy(view: &CatalogView, copy: &CatalogCopy) -> String {
+    let name = &copy.server.name;
+    let condition = if copy.has_foreign_store(view) {
+        "or restart the NameServers if their cluster no longer exists; only to replace its own store with this one"
+    } else {
+        "unless this store should join the cluster; if it should"
+    };
+    format!("restart {name} with the right data directory, {condition}, run: skylark catalog join {name}")
 }
 
 /// Returns the commands that make an item the same on all brokers.
@@ -156,6 +198,9 @@ pub fn override_remedy(view: &CatalogView, row: &Row) -> String {
             (None, Some(other)) => format!(
                 "to give all brokers the {kind} of {other}, run `{}`; only if all should get that of {latest}, run: {keep}",
                 unify(other)
+            ),
+            (None, None) if row.kind == Kind::User => format!(
+                "to delete the user everywhere, run `skylark user delete {name}`; only if all brokers should get the user of {latest}, run: {keep}"
             ),
             (None, None) => format!("only if all brokers should get the {kind} of {latest}, run: {keep}"),
         },

@@ -22,6 +22,11 @@ pub struct CatalogCopy {
 }
 
 impl CatalogCopy {
+    /// Returns whether the server is a member's master, and runs on the store of another cluster.
+    pub fn has_foreign_store(&self, view: &CatalogView) -> bool {
+        view.members().any(|name| name == self.server.name) && self.status.as_ref().is_ok_and(|it| view.is_foreign(it))
+    }
+
     /// Returns why the server does not have the catalog that `current` describes.
     pub fn problem(&self, current: &CatalogStatus) -> Option<String> {
         let status = match &self.status {

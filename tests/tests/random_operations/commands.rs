@@ -170,6 +170,7 @@ impl Trial {
                 ));
                 is_done = false;
             }
+            is_done &= !outcome.stderr.contains("repeat the command when");
             prediction.inspect(|prediction| compare(prediction, &outcome.json()));
             if mishap == Mishap::Repeated {
                 self.servers.log(&format!("# repeated, with exit code {}", self.query(&line).code));

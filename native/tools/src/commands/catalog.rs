@@ -89,9 +89,13 @@ impl Catalog {
             }
             Action::Join { broker, confirmation, .. } => {
                 let view = find(&cluster).await?;
-                let effect = format!(
+                let mut effect = format!(
                     "{broker} gets the cluster's users, groups and runtime settings, which replace its own with the same names."
                 );
+                let copies = cluster.catalog_copies(None).await?;
+                if copies.iter().any(|copy| copy.server.name == *broker && copy.has_foreign_store(&view)) {
+                    effect += " The messages in the store that it had in this cluster are then reported as lost.";
+                }
                 confirmation.ask(&effect, broker)?;
                 if confirmation.dry_run {
                     let json = json!({ "broker": broker, "dryRun": true });
