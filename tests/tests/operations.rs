@@ -259,6 +259,13 @@ fn cluster_wide_admin_commands_reach_a_broker_that_is_down() {
 }
 
 #[test]
+fn write_only_broker_is_a_problem() {
+    let (cluster, operator) = two_brokers();
+    operator.run(&format!("admin updateBrokerConfig -b {} -k brokerPermission -v 2", cluster.node(1).broker));
+    follow_remedy(&operator, &["write-only"]);
+}
+
+#[test]
 fn raft_group_has_lost_its_store_only_if_all_nodes_have() {
     let mut group = Cluster::builder().raft(3).settings("createCatalog=true\n").start();
     let operator = Operator(group.namesrv.namesrv.clone(), INNER);
@@ -276,6 +283,51 @@ fn raft_group_has_lost_its_store_only_if_all_nodes_have() {
         operator.settled(4);
     }
     acknowledge_lost_store(&operator, "g");
+}
+
+#[test]
+fn status_names_the_raft_node_whose_messages_a_stale_majority_lacks() {
+    let mut group = Cluster::raft(3);
+    let (namesrv, intact) = (group.namesrv.namesrv.clone(), group.leader());
+    let stale = [(intact + 1) % 3, (intact + 2) % 3];
+    run_ok(&namesrv, "produce orders old");
+    for node in stale {
+        wait_for_status(&namesrv, "", 0, &[]);
+        group.stop(node);
+        copy_store(&group, &format!("n{node}"), &format!("copy{node}"));
+        group.start(node);
+    }
+    wait_for_status(&namesrv, "", 0, &[]);
+    run_ok(&namesrv, "produce orders lost");
+    for node in stale {
+        group.kill(node);
+        fs::remove_dir_all(group.store(node)).expect("remove the store");
+        move_store(&group, &format!("copy{node}"), &format!("n{node}"));
+    }
+    group.stop(intact);
+    for node in stale {
+        group.start(node);
+    }
+    wait_for("a send", TIMEOUT, || (run(&namesrv, "produce orders 1 2 3 4").code == 0).then_some(()));
+    group.start(intact);
+    wait_for("the report", TIMEOUT, || {
+        let status = run(&namesrv, "status").stdout;
+        (status.contains("the leader lacks messages") && !status.contains("removeMember")).then_some(())
+    });
+}
+
+#[test]
+fn status_names_a_node_that_returns_after_its_removal() {
+    let mut group = Cluster::raft(3);
+    let (namesrv, leader) = (group.namesrv.namesrv.clone(), group.leader());
+    let removed = (leader + 1) % 3;
+    wait_for_status(&namesrv, "", 0, &[]);
+    group.stop(removed);
+    run_ok(&namesrv, &format!("admin removeMember -b {} -m n{removed} --yes", group.node(leader).broker));
+    group.start(removed);
+    wait_for("the report", TIMEOUT, || run(&namesrv, "status --json").stdout.contains("not-a-member").then_some(()));
+    group.stop(removed);
+    wait_for_status(&namesrv, "", 0, &[]);
 }
 
 #[test]

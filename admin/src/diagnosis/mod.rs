@@ -45,7 +45,7 @@ pub fn diagnose(survey: &Survey) -> Diagnosis {
     for set in &survey.sets {
         let (mut down_members, first) = (0, problems.len());
         if let Some(group) = RaftGroup::from_set(set) {
-            group.check(&mut problems);
+            group.check(set, &mut problems);
             down_members = group.members.iter().filter(|member| member.is_down()).count();
             raft_groups.push(group);
         } else {

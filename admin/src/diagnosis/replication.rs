@@ -114,7 +114,7 @@ impl RaftGroup {
         })
     }
 
-    pub(super) fn check(&self, problems: &mut Vec<Problem>) {
+    pub(super) fn check(&self, set: &ReplicaSet, problems: &mut Vec<Problem>) {
         let name = &self.name;
         let mut report = |kind, message, remedy: &str| problems.push(Problem::degraded(kind, name, message, remedy));
         let (up, all) = self.attendance;
@@ -137,9 +137,12 @@ impl RaftGroup {
                 } else {
                     "is unreachable"
                 };
-                let mut remedy = "start it, or restore its network".to_owned();
+                let mut remedy = "start it, read its log, or restore its network".to_owned();
+                let mut nodes = set.responding().filter(|(_, details)| member_id(details).as_ref() == Some(id));
+                if nodes.any(|(_, details)| !seems_healthy(details)) {
+                    remedy = "it is running, but not ready; resolve that problem in this list".into();
                 // Apache's DLedger, which reports no term, cannot remove a member at runtime.
-                if self.term.is_some() && self.leader.is_some() && self.has_quorum {
+                } else if self.term.is_some() && self.leader.is_some() && self.has_quorum {
                     let _ = write!(remedy, "; if its host is lost, remove {id} with `skylark admin removeMember`");
                 }
                 problems.push(
@@ -151,7 +154,24 @@ impl RaftGroup {
                 problems.push(Problem::degraded("member-lagging", name, message, LAG_REMEDY).with("member", &**id));
             }
         }
+        // A node that was down during its removal does not learn of it.
+        for (broker, details) in set.responding().filter(|(_, it)| self.leader.is_some() && seems_healthy(it)) {
+            if let Some(id) = member_id(details).filter(|id| self.members.iter().all(|member| member.id != *id)) {
+                let message = format!("node {id} at {} is not a member of Raft group {name}", broker.address);
+                problems.push(Problem::degraded(
+                    "not-a-member",
+                    &broker.address,
+                    message,
+                    "if it was removed, stop it",
+                ));
+            }
+        }
     }
+}
+
+/// Returns whether a node is ready, or would be if it had a leader.
+fn seems_healthy(details: &Details) -> bool {
+    details.unready_reason.as_ref().is_none_or(|reason| reason.contains("no Raft leader"))
 }
 
 const QUORUM_REMEDY: &str = "start a majority of its members";

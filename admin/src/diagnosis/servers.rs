@@ -4,6 +4,7 @@
 
 use skylark_core::ordered::OrdMap;
 use skylark_core::wire::body::losses::Loss;
+use skylark_core::wire::body::placement::READ;
 
 use super::group::unused_remedy;
 use super::probe::Failure;
@@ -69,7 +70,8 @@ fn unchecked(server: &str, address: &str, failure: &Failure) -> Problem {
 }
 
 pub(super) fn check_clusters(survey: &Survey, problems: &mut Vec<Problem>) {
-    const REMEDY: &str = "start the broker, and check that its namesrvAddr lists these NameServers";
+    const REMEDY: &str =
+        "start the broker; if it is running, read its log, and check that its namesrvAddr lists these NameServers";
     if survey.sets.is_empty() {
         let problem = Problem::degraded("no-brokers", "", "no broker is registered".into(), REMEDY);
         problems.push(problem.with_health(Health::Unavailable));
@@ -110,7 +112,11 @@ pub fn accepts_writes(set: &ReplicaSet, broker: &Broker) -> Option<bool> {
 }
 
 fn is_read_only(details: &Details) -> bool {
-    details.setting("brokerPermission").is_some_and(|permission: i32| permission & WRITE == 0)
+    lacks_permission(details, WRITE)
+}
+
+fn lacks_permission(details: &Details, bit: i32) -> bool {
+    details.setting("brokerPermission").is_some_and(|permission: i32| permission & bit == 0)
 }
 
 pub fn is_disk_full(details: &Details) -> bool {
@@ -174,6 +180,10 @@ pub(super) fn check_broker(set: &ReplicaSet, broker: &Broker, problems: &mut Vec
         let remedy =
             format!("to allow writes, run: skylark admin updateBrokerConfig -b {address} -k brokerPermission -v 6");
         report("read-only", "is read-only (brokerPermission)", &remedy);
+    } else if broker.is_master() && lacks_permission(details, READ) {
+        let remedy =
+            format!("to allow reads, run: skylark admin updateBrokerConfig -b {address} -k brokerPermission -v 6");
+        report("write-only", "accepts messages that consumers cannot read (brokerPermission)", &remedy);
     } else if broker.is_master() && set.is_route_read_only {
         let remedy = format!("to allow writes, run: skylark admin addWritePerm -b {name}");
         report("read-only", "is read-only in a NameServer's routes", &remedy);

@@ -4,7 +4,7 @@ use skylark_core::ids::{ConnId, LogPos};
 use skylark_store::Store;
 
 use crate::Broker;
-use crate::replication::raft::node::{NodeState, RaftNode};
+use crate::replication::raft::node::{LOST_COMMITS, NodeState, RaftNode};
 
 /// A follower that is this far behind would stall the group's sends if the quorum came to depend on it.
 const MAX_LAG_BYTES: u64 = 16 << 20;
@@ -27,6 +27,7 @@ impl<S: Store> Broker<S> {
         let node = self.replication.raft.as_ref()?;
         match node.state {
             _ if self.raft_exclusion().is_some() => self.raft_exclusion(),
+            NodeState::Halted if node.has_lost_commits => Some(LOST_COMMITS),
             NodeState::Halted => Some("this node has stopped participating in its Raft group; see the broker's log"),
             NodeState::Bootstrapping(_) => Some("this node is waiting for its peers in order to join the Raft group"),
             NodeState::CatchingUp(_) => Some("this node is catching up with the Raft leader"),

@@ -16,7 +16,7 @@
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
 use super::context::RaftContext;
-use super::node::{NodeState, ReadyOutcome};
+use super::node::{LOST_COMMITS, NodeState, ReadyOutcome};
 use super::storage::{EntryMeta, RaftStorage};
 use crate::log::{AppendError, ReplicaAppendError, Watermark};
 use crate::raft_frame::RaftPayload;
@@ -143,11 +143,8 @@ impl<S: Store> RaftContext<'_, S> {
                     && message.term >= node.meta.min_vote_entry.0
                     && contradicts_commit(entries, &message, at, ends) =>
             {
-                self.halt(
-                    "the leader lacks entries that this node has committed: either other nodes have lost acknowledged \
-                     messages, or a store belongs to another Raft group; keep this store directory, which may have the only \
-                     copy, and restart with an empty one",
-                );
+                self.node.has_lost_commits = true;
+                self.halt(LOST_COMMITS);
                 return Admission::Accepted;
             }
             MessageType::MsgAppend if is_current && message.index >= raw.raft.raft_log.committed => {

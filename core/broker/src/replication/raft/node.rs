@@ -42,6 +42,10 @@ const MAX_APPEND_BYTES: u64 = 256 << 10;
 /// Maximum number of append messages in flight to one peer.
 const MAX_INFLIGHT_APPENDS: usize = 64;
 
+pub const LOST_COMMITS: &str = "the leader lacks messages that this node has committed, and this store may have their only \
+    copy; restart the other nodes with their own data directories, and then this one; if those are lost, or this store \
+    belongs to another Raft group, keep it, and restart this node with an empty one";
+
 /// The lifecycle state of a Raft node.
 pub enum NodeState {
     /// The node is reading its latest Raft entries back from the CommitLog.
@@ -129,6 +133,8 @@ pub struct RaftNode {
     pub address: String,
     pub identity: Identity,
     pub state: NodeState,
+    /// Whether the node has halted because of [`LOST_COMMITS`].
+    pub has_lost_commits: bool,
     /// Persistent state, saved in `replica.json`.
     pub meta: RaftMeta,
     /// The version of `replica.json` that last recorded the commit index and changed nothing else.
@@ -237,6 +243,7 @@ impl RaftNode {
             address: broker.address_for_peers(),
             identity: Identity::new(seed),
             state: NodeState::Recovering,
+            has_lost_commits: false,
             meta,
             commit_record_version: None,
             record_commit_at: now,
