@@ -118,7 +118,10 @@ impl Cluster {
         let (mut own_topics, mut others) = (Vec::new(), Vec::<(_, OrdMap<_, _>)>::new());
         let mut former_stores = Vec::new();
         for (host, mut configs) in self.on_each(async |host| self.all_topic_configs(host).await).await {
-            if !is_system_topic(broker, &registered) && configs.iter().any(|config| is_name_topic(config, broker)) {
+            if host.name != broker
+                && !is_system_topic(broker, &registered)
+                && configs.iter().any(|config| is_name_topic(config, broker))
+            {
                 configs.retain(|config| config.name != broker);
                 former_stores.push(&*host.name);
             }

@@ -88,9 +88,13 @@ impl Trial {
     /// Runs a command until it succeeds.
     pub(super) fn insist(&self, line: &str) {
         self.servers.log(&format!("skylark {line}"));
+        let mut first = None;
         eventually(|| match self.query(line) {
             Outcome { code: 0, .. } => Ok(()),
-            outcome => Err(format!("`{line}` keeps failing: {outcome:?}")),
+            outcome => {
+                let first = first.get_or_insert_with(|| outcome.stderr.clone());
+                Err(format!("`{line}` keeps failing: {outcome:?}\nIts first error: {first}"))
+            }
         });
     }
 
