@@ -182,6 +182,18 @@ fn largest_message_reaches_slow_readers_without_a_copy_each() {
 }
 
 #[test]
+fn stream_reads_a_new_queue_without_waiting_for_its_keep_alive() {
+    let tmp = TempDir::new();
+    let server = Server::start(&tmp, &Options::default());
+    server.create_topic("orders", 1);
+    let mut events = stream(&server.namesrv, "/topics/orders", &[]);
+    server.create_topic("orders", 2);
+    server.connect().send("orders", 1, "", b"new queue").expect("a response").expect("an acknowledgment");
+    assert_eq!(events.expect("message").data["body"], "new queue");
+    assert_eq!(events.keep_alives, 0);
+}
+
+#[test]
 fn stream_resumes_in_all_queues_across_a_restart() {
     let tmp = TempDir::new();
     let server = Server::start(&tmp, &Options::default());

@@ -387,15 +387,23 @@ impl<H: Host> Stream<H> {
             input = next => input,
         };
         match input {
-            Input::Change => self.check().await,
+            Input::Change => return self.check().await,
             Input::Timer => {
                 *timer_at = None;
-                Box::pin(self.on_timer(tick)).await
+                Box::pin(self.on_timer(tick)).await?;
             }
-            Input::Reply(Some((queue, reply))) => self.on_reply(queue as usize, reply).await,
-            Input::Reply(None) => Err(ApiError::revoked()),
-            Input::Remote(update) => Box::pin(self.on_update(update)).await,
+            Input::Reply(Some((queue, reply))) => {
+                let is_suspended = reply.is_partial();
+                self.on_reply(queue as usize, reply).await?;
+                if is_suspended {
+                    return Ok(());
+                }
+            }
+            Input::Reply(None) => return Err(ApiError::revoked()),
+            Input::Remote(update) => return Box::pin(self.on_update(update)).await,
         }
+        // The broker ends the suspended pulls when the topic gains queues.
+        if self.subscription.target.lite.is_none() { self.check().await } else { Ok(()) }
     }
 
     async fn on_update(&mut self, update: Update<H::Charge>) -> Result<(), ApiError> {

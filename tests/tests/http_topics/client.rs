@@ -32,6 +32,8 @@ pub struct Events {
     lines: Vec<u8>,
     /// The id of the `start` event.
     pub start_id: String,
+    /// The number of keep-alive comments so far.
+    pub keep_alives: usize,
 }
 
 pub fn post(address: &str, path: &str, headers: &[&str], body: &[u8]) -> Response {
@@ -52,7 +54,7 @@ pub fn stream(address: &str, path: &str, headers: &[&str]) -> Events {
     let response = http.read_response();
     assert_eq!((response.status, response.header("content-type")), (200, Some("text/event-stream")), "{response:?}");
     assert_eq!(response.header("cache-control"), Some("no-store, no-transform"));
-    let mut events = Events { http, lines: Vec::new(), start_id: String::new() };
+    let mut events = Events { http, lines: Vec::new(), start_id: String::new(), keep_alives: 0 };
     events.start_id = events.expect("start").id;
     events
 }
@@ -155,7 +157,8 @@ impl Events {
                 Some(("id", id)) => event.id = id.into(),
                 Some(("data", data)) => event.data = serde_json::from_str(data).expect("JSON data"),
                 None if !event.data.is_null() => break,
-                Some(("", _)) | None => {}
+                Some(("", _)) => self.keep_alives += 1,
+                None => {}
                 Some(field) => panic!("unexpected field {field:?}"),
             }
         }

@@ -8,12 +8,15 @@ use skylark_core::prelude::*;
 use skylark_core::record::raft_marker::RAFT_TOPIC;
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::names::READER_GROUP;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::types::TopicConfig;
 use skylark_store::Store;
-use skylark_store::consume_queue::OffsetRange;
+use skylark_store::consume_queue::{OffsetRange, TopicKey};
 
 use crate::Broker;
+use crate::consume::source::Source;
+use crate::parked::pulls::HeldPull;
 use crate::tables::topics;
 use crate::tables::topics::{MAX_GROUP_TOPIC, READ, REPLY_TOPIC, WRITE, plain_config};
 
@@ -108,6 +111,9 @@ impl<S: Store> Broker<S> {
         let (name, is_new) = (config.name.clone(), self.tables.topics.get(&config.name).is_none());
         self.report_unreadable_queues(&config);
         let key = self.log.topic(&name);
+        if self.topic_config(&name).is_some_and(|old| old.read_queues < config.read_queues) {
+            self.release_readers_of(now, key);
+        }
         if self.tables.topics.set(now.wall, config, key) {
             self.record_topic_change(&name, is_new);
             if is_new {
@@ -117,6 +123,16 @@ impl<S: Store> Broker<S> {
                 self.announce_route_change(&name);
             }
             self.poll_register();
+        }
+    }
+
+    /// Ends the long polls of a topic's readers without a group, which get no notification, so that they find its new queues.
+    fn release_readers_of(&mut self, now: Now, topic: TopicKey) {
+        let is_reader = |pull: &HeldPull| {
+            pull.group == READER_GROUP && matches!(pull.source, Source::Queue(key, _) if key == topic)
+        };
+        for pull in self.parked.pulls.take_selected(None, &is_reader) {
+            self.parked.pulls.park(now.mono, HeldPull { deadline: now.mono, follows_until: None, ..pull });
         }
     }
 
