@@ -28,6 +28,8 @@ const MAX_CATALOGS: usize = 256;
 /// Maximum length of a cluster name, a cluster ID or an owner's name, in bytes.
 const MAX_NAME_BYTES: usize = 1024;
 const MAX_STORE_ID_BYTES: usize = 64;
+/// Maximum size of an exchange that waits for probes. A broker's first exchange has no rows.
+const MAX_HELD_BYTES: usize = 8 << 10;
 
 /// The copies, and the brokers that exchange them.
 #[derive(Debug, Default)]
@@ -35,6 +37,8 @@ pub(super) struct Catalogs {
     /// By cluster name.
     copies: OrdMap<String, Catalog>,
     followers: OrdMap<ConnId, Follower>,
+    /// The exchanges that wait for probes, each with its signer and body; see [`NameServer::must_await_probes`].
+    held: OrdMap<ConnId, (Call, Option<String>, Vec<u8>)>,
     /// The latest mark of each broker name in a catalog, and the connection that sent it.
     stores: OrdMap<String, (ConnId, StoreMark)>,
     /// The users whose rows may be stale; see [`NameServer::may_be_stale`].
@@ -52,6 +56,8 @@ struct Follower {
     /// The request that waits for news, and its deadline.
     watch: Option<(Call, Instant)>,
     has_news: bool,
+    /// Whether the masters have been probed for this broker.
+    has_probed: bool,
     /// Whether the broker had rows at its last exchange.
     has_rows: bool,
     /// The broker's report, with its serial number on this NameServer and the size of its message.
@@ -68,6 +74,7 @@ impl Catalogs {
     pub fn on_closed(&mut self, conn: ConnId) {
         if HAS_CATALOG {
             self.followers.remove(&conn);
+            self.held.remove(&conn);
         }
     }
 
@@ -104,7 +111,7 @@ impl NameServer {
                 self.catalogs.followers.entry(call.conn).or_default().watch = Some((call, deadline));
                 None
             }
-            CatalogRequest::Sync { sealed_by, body } => Some(self.exchange_catalog(call.conn, sealed_by, body.0)?),
+            CatalogRequest::Sync { sealed_by, body } => self.exchange_catalog(call, sealed_by, body.0)?,
             CatalogRequest::Status { cluster, min_version: Some(version) }
                 if self.catalogs.waiters.len() < MAX_STATUS_WAITERS && cluster.len() <= MAX_NAME_BYTES =>
             {
@@ -171,11 +178,32 @@ impl NameServer {
         }
     }
 
-    fn exchange_catalog(&mut self, conn: ConnId, sealed_by: Option<&str>, body: &[u8]) -> Result<Vec<u8>, Refusal> {
+    /// Runs the held exchanges again, after a master has responded or left.
+    pub(super) fn resume_exchanges(&mut self) {
+        if !HAS_CATALOG {
+            return;
+        }
+        for (call, sealed_by, body) in core::mem::take(&mut self.catalogs.held).into_values() {
+            let reply = match self.exchange_catalog(call, sealed_by.as_deref(), &body) {
+                Ok(response) => response.map(Reply::Body),
+                Err(refusal) => Some(Reply::Refused(refusal)),
+            };
+            self.out.extend(reply.map(|reply| Output::Reply { call, reply }));
+        }
+    }
+
+    /// Returns the response, or `None` if the exchange is held.
+    fn exchange_catalog(
+        &mut self,
+        call: Call,
+        sealed_by: Option<&str>,
+        sealed: &[u8],
+    ) -> Result<Option<Vec<u8>>, Refusal> {
+        let conn = call.conn;
         let secret: Option<Secret> = sealed_by.and_then(|key| self.access.peer_secret(key)).cloned();
         let with_users = self.requires_sealing();
         let is_trusted = secret.is_some() == with_users && sealed_by.is_some() == with_users;
-        let body = seal::open(secret.as_ref(), body).filter(|_| is_trusted).ok_or_else(|| {
+        let body = seal::open(secret.as_ref(), sealed).filter(|_| is_trusted).ok_or_else(|| {
             let reason = "the two servers have different innerClientAuthenticationCredentials; set the same on both";
             Refusal::new(Code::NO_PERMISSION, reason)
         })?;
@@ -188,6 +216,10 @@ impl NameServer {
         {
             let reason = "the NameServer has reached its limit of 256 catalogs or 512 MiB; restart it";
             return Err(Refusal::new(Code::SYSTEM_BUSY, reason));
+        }
+        if sealed.len() <= MAX_HELD_BYTES && self.must_await_probes(conn, &request) {
+            self.catalogs.held.insert(conn, (call, sealed_by.map(String::from), sealed.into()));
+            return Ok(None);
         }
         let follower = self.catalogs.followers.entry(conn).or_default();
         follower.has_rows = request.stamp.version > 0;
@@ -224,7 +256,23 @@ impl NameServer {
             let store = self.catalogs.stores.get(&identity.name).filter(|(sender, _)| sender == conn);
             response.masters.push((identity.name.clone(), store.map(|(_, mark)| mark.id.clone()).unwrap_or_default()));
         }
-        Ok(seal::seal(secret.as_ref(), response.encode()))
+        Ok(Some(seal::seal(secret.as_ref(), response.encode())))
+    }
+
+    /// A store of this cluster that arrives under a new name is a clone if its former name still runs, and is otherwise
+    /// renamed. A host that vanished leaves its connection open, so each master must first respond to a probe or expire.
+    fn must_await_probes(&mut self, conn: ConnId, SyncRequest { cluster, broker, stamp, .. }: &SyncRequest) -> bool {
+        let has_new_name = |copy: &Catalog| copy.head().id == stamp.head.id && copy.get(Kind::Broker, broker).is_none();
+        if !self.catalog(cluster).is_some_and(has_new_name) || self.live.values().any(|live| live.conn == conn) {
+            return false;
+        }
+        if !core::mem::replace(&mut self.catalogs.followers.entry(conn).or_default().has_probed, true) {
+            let unprobed = self.masters(cluster).filter(|live| self.pending_probe(live).is_none());
+            for master in unprobed.map(|live| live.conn).collect::<Vec<_>>() {
+                self.probe(self.now.mono, master);
+            }
+        }
+        self.masters(cluster).any(|live| self.pending_probe(live).is_some())
     }
 
     /// Keeps the mark of a member's registered master.

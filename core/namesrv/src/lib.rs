@@ -390,6 +390,7 @@ impl Machine for NameServer {
         self.probes.remove(&conn);
         self.catalogs.on_closed(conn);
         self.remove_brokers_if(now, Reason::Disconnected, |live| live.conn == conn);
+        self.resume_exchanges();
     }
 
     /// Responds to KV and user changes once they are persisted, and to all other requests immediately.
@@ -421,6 +422,7 @@ impl Machine for NameServer {
 
     fn handle_response(&mut self, _now: Now, conn: ConnId, _: RequestId, _: &Response<'_>) {
         self.on_probe_response(conn);
+        self.resume_exchanges();
     }
 
     fn handle_store_completion(&mut self, now: Now, done: StoreCompletion) {
@@ -447,6 +449,7 @@ impl Machine for NameServer {
             }
         }
         if HAS_CATALOG {
+            self.resume_exchanges();
             self.finish_catalog_waiters();
         }
     }

@@ -78,7 +78,7 @@ impl NameServer {
     }
 
     /// Returns the time at which `broker` was probed, if it has been silent since then.
-    fn pending_probe(&self, broker: &LiveBroker) -> Option<Instant> {
+    pub(super) fn pending_probe(&self, broker: &LiveBroker) -> Option<Instant> {
         self.probes.get(&broker.conn).copied().filter(|at| *at >= broker.last_seen_at)
     }
 
@@ -87,14 +87,18 @@ impl NameServer {
         let holder = self.live.get(self.routes.holder(&new.name, new.id)?)?;
         let conn = holder.conn;
         if self.pending_probe(holder).is_none() {
-            self.probes.insert(conn, now);
-            self.last_request_id += 1;
-            // Skylark's and Apache's brokers both respond that they do not support this request. Any response will do.
-            let mut frame = Vec::new();
-            encode::request(&Request::ClusterInfo, RequestId(self.last_request_id as i32), false, &mut frame);
-            self.out.push_back(Output::SendFrame { conn, frame });
+            self.probe(now, conn);
         }
         Some(conn)
+    }
+
+    pub(super) fn probe(&mut self, now: Instant, conn: ConnId) {
+        self.probes.insert(conn, now);
+        self.last_request_id += 1;
+        // Skylark's and Apache's brokers both respond that they do not support this request. Any response will do.
+        let mut frame = Vec::new();
+        encode::request(&Request::ClusterInfo, RequestId(self.last_request_id as i32), false, &mut frame);
+        self.out.push_back(Output::SendFrame { conn, frame });
     }
 
     /// Handles a response on `conn`. If it responds to a probe, the brokers that contest the name are duplicates.

@@ -509,6 +509,34 @@ fn follower_of_a_retired_broker_is_not_expected_back() {
 }
 
 #[test]
+fn store_under_a_new_name_waits_until_a_silent_master_has_expired() {
+    use skylark_core::wire::body::catalog::{ACTIVE, Kind, Row, SyncRequest, SyncResponse};
+    use skylark_core::wire::request::CatalogRequest;
+
+    let mut namesrv = NameServer::new(NamesrvConfig::default(), NOW);
+    assert!(register(&mut namesrv, 1, "a", "h:1"));
+    let row = Row { version: 1, definition: Some(ACTIVE.into()), ..Row::new(Kind::Broker, "a") };
+    for (conn, broker, rows) in [(1, "a", vec![Arc::new(row)]), (2, "renamed", Vec::new())] {
+        let mut request = SyncRequest { cluster: "C".into(), broker: broker.into(), rows, ..SyncRequest::default() };
+        request.stamp.head.id = "1".into();
+        let body = skylark_core::catalog::seal::seal(None, request.encode());
+        let sync = Request::Catalog(CatalogRequest::Sync { sealed_by: None, body: Body(&body) });
+        assert_eq!(namesrv.handle_request(NOW, Call::new(ConnId(conn), 1), sync), Admission::Accepted);
+    }
+    let masters = |namesrv: &mut NameServer| {
+        core::iter::from_fn(|| namesrv.poll_output()).find_map(|output| match output {
+            Output::Reply { call, reply: Reply::Body(body) } if call.conn == ConnId(2) => {
+                Some(SyncResponse::decode(&skylark_core::catalog::seal::open(None, &body)?).ok()?.masters)
+            }
+            _ => None,
+        })
+    };
+    assert_eq!(masters(&mut namesrv), None);
+    namesrv.handle_timeout(at(EXPIRY_MS + 1));
+    assert_eq!(masters(&mut namesrv), Some(Vec::new()));
+}
+
+#[test]
 fn number_of_departed_brokers_is_limited() {
     // This test covers guarantee SEC-10.
     let mut namesrv = NameServer::new(NamesrvConfig::default(), NOW);
