@@ -35,13 +35,13 @@ const OPTIONS: [&str; 4] = ["light", "operator", "retentions", "catalog"];
   cargo xtask sim --plan tests/sim/traces/failed-flush-then-restart.txt")]
 struct Args {
     /// Number of seeds to run.
-    #[arg(long, default_value_t = 200)]
+    #[arg(long, default_value_t = 200, conflicts_with = "one")]
     seeds: u64,
     /// First seed to run.
-    #[arg(long, default_value_t = 0)]
+    #[arg(long, default_value_t = 0, conflicts_with = "one")]
     from: u64,
     /// Simulated minutes per seed, after which all faults are healed.
-    #[arg(long, default_value_t = 10)]
+    #[arg(long, default_value_t = 10, conflicts_with = "plan")]
     minutes: u64,
     /// Simulate Raft groups under repeated leader elections, instead of random cluster configurations.
     #[arg(long)]
@@ -83,25 +83,25 @@ struct Args {
     #[arg(long, requires = "one")]
     shrink: bool,
     /// Run every seed twice and check that the outcomes match (SIM-1).
-    #[arg(long)]
+    #[arg(long, conflicts_with = "planted")]
     twice: bool,
     /// Print only `seed hash` for each seed.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["one", "planted"])]
     hashes: bool,
     /// Fail if the runs never reach one of the rare code paths that the simulator must cover (SIM-7).
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["one", "planted", "hashes"])]
     marks: bool,
     /// Enable a planted bug (SIM-8) and stop at the first seed that detects it; `all` tries each bug separately. With
     /// --replay or --plan, run that seed or plan with the bug enabled.
     #[arg(long, value_name = "BUG")]
     planted: Option<String>,
-    #[arg(long, help = format!("Read commands from stdin, one per line, and print the cluster state after each:\n{COMMANDS}"))]
+    #[arg(long, exclusive = true, help = format!("Read commands from stdin, one per line, and print the cluster state after each:\n{COMMANDS}"))]
     lab: bool,
     /// Benchmark the simulator with three brokers, three clients and 10 messages per simulated second (SIM-9).
-    #[arg(long)]
+    #[arg(long, exclusive = true)]
     bench: bool,
     /// Number of seeds to run in parallel.
-    #[arg(long, default_value_t = std::thread::available_parallelism().map_or(1, |n| n.get() as u64))]
+    #[arg(long, conflicts_with = "one", default_value_t = std::thread::available_parallelism().map_or(1, |n| n.get() as u64))]
     jobs: u64,
 }
 
@@ -190,6 +190,9 @@ fn run_one(args: &Args) -> Result<(), String> {
         (None, seed) => args.plan_for_seed(seed.unwrap_or(0)),
     };
     let outcome = run_plan(plan.clone(), args.trace);
+    if args.twice && run_plan(plan.clone(), args.trace) != outcome {
+        return Err("SIM-1: two runs differ".into());
+    }
     if let (Some(violation), true) = (&outcome.violation, args.shrink) {
         panic::set_hook(Box::new(|_| ()));
         let (small, tried) = shrink(&plan, violation.id, |plan, tried| {
@@ -305,9 +308,9 @@ fn detect_planted_bugs(args: &Args, name: &str) -> Result<(), String> {
     let kinds = if name == "all" { vec![requested, (false, true), (true, false)] } else { vec![requested] };
     let mut undetected = Vec::new();
     for bug in bugs {
-        let light = Some(bug.name().starts_with("Light").into());
-        let changes = bug.name().starts_with("Catalog");
-        let edge = ["Bridge", "Lane", "Hold"].iter().any(|prefix| bug.name().starts_with(prefix));
+        let light = args.light.or(Some(bug.name().starts_with("Light").into()));
+        let changes = args.changes || bug.name().starts_with("Catalog");
+        let edge = args.edge || ["Bridge", "Lane", "Hold"].iter().any(|prefix| bug.name().starts_with(prefix));
         let found = kinds.iter().take(if edge || changes { 1 } else { kinds.len() }).find_map(|(storms, drills)| {
             find_detecting_seed(
                 &Args {
@@ -316,9 +319,9 @@ fn detect_planted_bugs(args: &Args, name: &str) -> Result<(), String> {
                     edge,
                     light,
                     changes,
-                    catalog: Some(0),
-                    operator: Some(0),
-                    retentions: Some(0),
+                    catalog: args.catalog.or(Some(0)),
+                    operator: args.operator.or(Some(0)),
+                    retentions: args.retentions.or(Some(0)),
                     ..args.clone()
                 },
                 bug,
@@ -428,10 +431,21 @@ mod tests {
 
     #[test]
     fn a_flag_takes_effect_or_is_refused() {
-        for line in
-            ["--storms --retentions 1", "--edge --light 1", "--changes --operator 1", "--plan x --edge", "--shrink"]
-        {
+        for line in [
+            "--storms --retentions 1",
+            "--edge --light 1",
+            "--changes --operator 1",
+            "--plan x --edge",
+            "--shrink",
+            "--plan x --minutes 1",
+            "--replay 1 --seeds 2",
+            "--replay 1 --marks",
+            "--lab --edge",
+        ] {
             assert!(parse(line).is_err(), "{line}");
+        }
+        for line in ["--replay 1 --minutes 5 --twice", "--plan x", "--lab", "--bench"] {
+            assert!(parse(line).is_ok(), "{line}");
         }
         let plan = parse("--catalog 1 --light 1").expect("valid flags").plan_for_seed(77);
         assert!(plan.cluster.catalog == 1 && plan.has_light_queues());
