@@ -259,6 +259,18 @@ fn cluster_wide_admin_commands_reach_a_broker_that_is_down() {
 }
 
 #[test]
+fn missing_file_of_users_deletes_no_user() {
+    let (mut cluster, operator) = two_brokers();
+    operator.settled(3);
+    cluster.stop(0);
+    fs::remove_file(cluster.store(0).join("config/users.json")).expect("remove the file");
+    cluster.start(0);
+    operator.settled(3);
+    wait_for_status(&operator.0, INNER, 0, &[]);
+    assert!(signs_in(&cluster.node(0).broker, "app", "first"));
+}
+
+#[test]
 fn write_only_broker_is_a_problem() {
     let (cluster, operator) = two_brokers();
     operator.run(&format!("admin updateBrokerConfig -b {} -k brokerPermission -v 2", cluster.node(1).broker));

@@ -166,6 +166,13 @@ fn open_blocking(dir: &Path, options: store::Options, is_slave: bool) -> Result<
         opened.import_apache_pops()?;
     }
     let mut tables = SavedTables::default();
+    // A broker would take the difference from its catalog for a change of its own.
+    for table in [Table::Users, Table::Topics, Table::SubscriptionGroups, Table::Settings] {
+        if opened.backend.is_table_deleted(table)? {
+            warn!("{} is missing; using the catalog, or else the file's previous version", table.name());
+            tables.is_outdated = true;
+        }
+    }
     for &table in Table::BROKER_TABLES {
         if let Some(line) = opened.backend.table(table, |bytes| tables.read(table, bytes).is_ok())? {
             warn!("{line}");

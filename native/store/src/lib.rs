@@ -575,6 +575,12 @@ impl<F: FileSystem> FileStore<F> {
         tables::read(files, path, table, accept).map_err(io_error("read", &tables::path(path, table)))
     }
 
+    /// Returns whether the newest version of a table has been deleted.
+    pub fn is_table_deleted(&self, table: Table) -> Result<bool, OpenError> {
+        let StoreDir { files, path, .. } = &self.0.store_dir;
+        tables::is_deleted(files, path, table).map_err(io_error("read", &tables::path(path, table)))
+    }
+
     /// Marks the store as cleanly shut down. Call this after the broker has stopped and everything is flushed. Does
     /// nothing if the store has failed, so that the next start performs crash recovery. The directory lock is released
     /// when every `FileStore` and [`LogReader`] is dropped.

@@ -243,6 +243,13 @@ pub fn read<F: FileSystem>(
     Ok(problem.map(|problem| format!("{}: {problem}; {outcome}.{saved} {}", path.display(), remedy(table))))
 }
 
+/// Returns whether the newest version of a table has been deleted, so that [`read`] finds an older one or none.
+pub fn is_deleted<F: FileSystem>(files: &F, dir: &Path, table: Table) -> io::Result<bool> {
+    let stored = TableFiles::new(files, &path(dir, table))?;
+    let remaining = crc32fast::hash(stored.bak.as_deref().unwrap_or_default());
+    Ok(stored.main.is_none() && !stored.is_interrupted() && stored.checksums.is_some_and(|it| it.new != remaining))
+}
+
 /// Decodes a file that an editor saved with a byte order mark or as UTF-16. Returns `None` if decoding changes nothing
 /// or fails.
 fn decode_edited(version: &[u8]) -> Option<String> {
@@ -353,6 +360,20 @@ mod tests {
                 fs::write(path, saved).expect("restore");
             }
         });
+    }
+
+    #[test]
+    fn deleted_file_differs_from_an_interrupted_write() {
+        let (dir, path) = store_dir();
+        let is_deleted = || is_deleted(&Faulty::default(), &dir.0, TABLE).expect("read the files");
+        assert!(!is_deleted());
+        write_table(&dir, b"one");
+        write_table(&dir, b"two");
+        assert!(!is_deleted());
+        fs::rename(&path, with_suffix(&path, NEW)).expect("undo the last rename");
+        assert!(!is_deleted());
+        fs::remove_file(with_suffix(&path, NEW)).expect("remove the file");
+        assert!(is_deleted());
     }
 
     #[test]
