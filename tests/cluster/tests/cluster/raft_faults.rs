@@ -390,6 +390,6 @@ fn node_halts_if_the_leader_contradicts_its_committed_entries() {
         send(&mut world, &members, b"other").expect("a leader");
         world.nodes[node] = twin.nodes[node].take();
         world.run(10_000);
-        assert!(has_error(&world, "the leader lacks entries"), "{:?}", world.server_events);
+        assert!(has_error(&world, "the leader lacks messages"), "{:?}", world.server_events);
     }
 }
