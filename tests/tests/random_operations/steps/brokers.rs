@@ -87,7 +87,8 @@ impl Trial {
         if is_undone {
             self.complete(&format!("drain {broker} --undo --yes"), &[(Fact::Writable(broker.clone()), "true")]);
         } else {
-            self.complete(&line, &[]);
+            let mishap = self.draw_mishap();
+            self.remove_with(&line, mishap);
             self.remove_broker(&broker);
         }
         self.model.leaving = None;
@@ -114,12 +115,16 @@ impl Trial {
         self.remove_broker(&broker);
         // The guide requires this release on all servers.
         let mishap = Some(self.draw_mishap()).filter(|it| !matches!(it, Mishap::PreviousRelease(_)));
-        let line = format!("retire {broker} --yes --json");
-        if !self.attempt(&line, mishap.unwrap_or(Mishap::None)) {
-            self.wait_for_servers();
-            self.insist(&line);
-        }
+        self.remove_with(&format!("retire {broker} --yes --json"), mishap.unwrap_or(Mishap::None));
         Some(())
+    }
+
+    /// Repeats a removal only if it has failed. Without a catalog, no server remembers a broker after its removal.
+    fn remove_with(&mut self, line: &str, mishap: Mishap) {
+        if !self.attempt(line, mishap) {
+            self.wait_for_servers();
+            self.insist(line);
+        }
     }
 
     pub(super) fn restart(&mut self) -> Option<()> {
