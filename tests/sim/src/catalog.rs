@@ -113,7 +113,7 @@ impl World {
     }
 
     /// Returns a node that claims to be the master of `broker`, and its state machine.
-    fn master(&self, broker: usize) -> Option<(usize, &Broker<LogReader<SimFs>>)> {
+    pub(crate) fn master(&self, broker: usize) -> Option<(usize, &Broker<LogReader<SimFs>>)> {
         let leader = self.members(broker).into_iter().find(|node| self.oracle.is_leader(*node));
         let node = if self.plan.cluster.members > 0 { leader? } else { broker };
         Some((node, self.running_broker(node)?))

@@ -6,8 +6,12 @@
 
 use std::collections::BTreeSet;
 
+use skylark_core::catalog::is_retirement;
+use skylark_core::ids::RequestId;
+use skylark_core::wire::body::catalog::Kind;
 use skylark_core::wire::body::placement::{REPLACED_BROKERS, format_replaced, merge_replaced};
-use skylark_core::wire::request::{Namesrv, Request};
+use skylark_core::wire::request::{Body, CatalogRequest, Namesrv, Request};
+use skylark_core::wire::sign;
 use skylark_core::wire::types::TopicConfig;
 
 use super::history::{Expiry, History};
@@ -93,9 +97,13 @@ impl World {
             }
             (Goal::Shrink { .. }, Phase::Draining) if self.has_unregistered() => Phase::Recording,
             (Goal::Shrink { broker, .. }, Phase::Recording) if stable > SECOND && self.has_unregistered() => {
-                self.forget_names(broker);
-                self.cover("center shrunk");
-                Phase::Done
+                if self.retire_in_catalog(broker) {
+                    self.forget_names(broker);
+                    self.cover("center shrunk");
+                    Phase::Done
+                } else {
+                    Phase::Recording
+                }
             }
             (Goal::Move { .. }, Phase::ReadOnly) if stable > SETTLE_TIME => {
                 self.brokers().for_each(|broker| self.forget_names(broker));
@@ -177,6 +185,24 @@ impl World {
             }
         }
         self.brokers().for_each(|broker| self.forget_names(broker));
+    }
+
+    /// Takes the next step of retiring the names of `broker` in the catalog, as `skylark retire` does. Returns whether the
+    /// catalog no longer lists them as members.
+    fn retire_in_catalog(&mut self, broker: usize) -> bool {
+        let remaining = self.brokers().find(|other| *other != broker).and_then(|other| self.master(other));
+        let Some((node, master)) = remaining else { return false };
+        let mut names = self.names_of(broker);
+        names.retain(|name| master.catalog().get(Kind::Broker, name).is_some_and(|row| !is_retirement(row)));
+        if !names.is_empty() {
+            self.operate(node, 0, Request::Catalog(CatalogRequest::Assign { brokers: "", join: None }));
+        }
+        for name in &names {
+            let request = Request::Namesrv(Namesrv::ForgetBroker { broker: name });
+            let frame = sign::request(&request, RequestId(0), false, None);
+            self.operate(node, 0, Request::Catalog(CatalogRequest::Change { frame: Body(&frame) }));
+        }
+        names.is_empty()
     }
 
     /// Makes the NameServers forget the names of `broker`. They refuse a name that is registered.
