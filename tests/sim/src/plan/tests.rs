@@ -22,6 +22,7 @@ fn seeds_cover_all_step_kinds() {
     plans.extend((0..20).map(|seed| Plan::new(seed, 600).with_retentions()));
     plans.extend((0..100).map(|seed| Plan::edge(seed, 600)));
     plans.extend((0..20).map(|seed| Plan::catalog(seed, 600)));
+    plans.extend((0..20).map(|seed| Plan::commands(seed, 600)));
     assert!(plans.iter().filter(|plan| plan.is_fault_free()).count() > 20);
     // Only scenarios remove a bridge.
     for kind in StepKind::ALL.iter().filter(|kind| **kind != StepKind::RemoveBridge) {
