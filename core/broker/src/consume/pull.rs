@@ -15,6 +15,7 @@ use crate::clients::groups::ConsumerGroup;
 use crate::clients::quotas::QuotaKey;
 use crate::parked::pulls::{FILTERED_HOLD_MS, HeldPull};
 use crate::produce::types::unavailable;
+use crate::replication::ha::master_link::MasterLink;
 use crate::tables::subscription_groups::check_group_name;
 use crate::tables::topics::{READ, RETRY};
 use crate::{Broker, HandlerResult};
@@ -420,12 +421,18 @@ impl<S: Store> Broker<S> {
         }
     }
 
-    /// Returns whether a pull below this slave's minimum offset must go to the master, whose log may start earlier.
+    /// Returns whether a pull below this slave's minimum offset must go to the master, whose log may start earlier, or
+    /// which may have kept records that the slave lacks.
     ///
     /// Readers and tools get the gap instead, because they commit no offset and may be unable to switch brokers.
     fn defers_gap_to_master(&self, group: &str, log_start: LogPos) -> bool {
+        let lacks_parts = |master: &MasterLink| master.serves_parts != Some(false) && !self.has_source_parts();
         self.is_slave()
-            && self.replication.master.as_ref().is_some_and(|master| master.log_start < log_start)
+            && self
+                .replication
+                .master
+                .as_ref()
+                .is_some_and(|master| master.log_start < log_start || lacks_parts(master))
             && group != READER_GROUP
             && group != TOOLS_GROUP
     }
