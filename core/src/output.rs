@@ -213,6 +213,14 @@ pub enum ServerEvent {
         /// The number of unread messages in the queues that consumers can no longer read.
         messages: u64,
     },
+    /// A topic's retention was shortened. The messages beyond it remain recoverable for a day.
+    RetentionShortened { topic: String },
+    /// Retention may now delete the messages beyond a topic's shortened retention.
+    RecoveryEnded {
+        topic: String,
+        /// Whether the broker deletes some of them early, because it needs their space.
+        is_for_space: bool,
+    },
     /// The users or policies changed. The driver must enforce the new state on all connections.
     AccessChanged(Arc<AccessControl>),
     /// Retention deleted the oldest segments of the log (DUR-8).

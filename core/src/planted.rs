@@ -132,6 +132,8 @@ bugs! {
     CatalogLastWriteWins,
     /// Planted bug: a broker saves its copy of the catalog without waiting for the tables that the copy has changed.
     CatalogSavedFirst,
+    /// Planted bug: a topic with a finite retention keeps only the messages that a group has not committed.
+    ConsumedHistoryDeleted,
 }
 
 #[cfg(feature = "planted")]

@@ -226,10 +226,12 @@ pub fn format_size(bytes: u64) -> String {
     }
 }
 
-/// Parses a number followed by `ms`, `s`, `m`, `h` or `d`, and returns the duration in ms.
+/// Parses a number followed by `ms`, `s`, `m`, `h`, `d`, `w` or `y` (365 days), and returns the duration in ms.
 pub fn parse_duration(text: &str) -> Option<i64> {
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let units = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+    let day = 86_400_000;
+    let units =
+        [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", day), ("w", 7 * day), ("y", 365 * day)];
     let (_, unit) = units.into_iter().find(|(name, _)| *name == &text[digits.len()..])?;
     digits.parse::<i64>().ok()?.checked_mul(unit).filter(|ms| *ms >= 0)
 }

@@ -1,13 +1,14 @@
 //! Topic attributes: their accepted values, and the settings that the broker derives from them.
 //!
-//! Invariant: only a changed attribute is validated. A stored value that this release does not accept has no effect,
-//! and does not prevent other changes to the topic.
+//! Invariant: only a changed attribute is validated. A stored value that this release does not accept does not prevent
+//! other changes to the topic. It has no effect, except that the broker keeps every message if it is a retention.
 
 use crate::prelude::*;
 use crate::sorted::sort;
 use crate::wire::body::placement::{
     KEYS_MOVING, LITE_SINCE, PAUSED, REPLACED_BROKERS, format_replaced, merge_replaced, parse_replaced,
 };
+use crate::wire::body::storage::{FOREVER_HOURS, PREVIOUS_RETENTION};
 use crate::wire::codes::Code;
 use crate::wire::reply::Refusal;
 
@@ -17,6 +18,7 @@ const RESERVE_BYTES: &str = "reserve.bytes";
 const LITE_EXPIRATION: &str = "lite.topic.expiration";
 const DEDUP: &str = "message.dedup";
 const MINUTE_MS: i64 = 60_000;
+const HOUR_MS: i64 = 60 * MINUTE_MS;
 
 /// The values that an attribute accepts.
 #[derive(Clone, Copy)]
@@ -67,6 +69,81 @@ crate::named_enum! {
     }
 }
 
+/// The limits of a topic's retention. With neither, the broker's default applies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Retention {
+    pub ms: Option<i64>,
+    pub bytes: Option<u64>,
+}
+
+impl Retention {
+    pub const FOREVER: Self = Self { ms: Some(FOREVER_HOURS * HOUR_MS), bytes: None };
+
+    pub fn is_set(self) -> bool {
+        self.ms.is_some() || self.bytes.is_some()
+    }
+
+    /// Returns the age up to which messages are kept. A size limit alone sets no such age.
+    pub fn max_age_ms(self, default_ms: i64) -> i64 {
+        self.ms.unwrap_or(if self.is_set() { i64::MAX } else { default_ms }).min(FOREVER_HOURS * HOUR_MS)
+    }
+
+    /// Returns whether this retention keeps every message that `other` keeps.
+    pub fn covers(self, other: Self, default_ms: i64) -> bool {
+        self.max_age_ms(default_ms) >= other.max_age_ms(default_ms)
+            && self.bytes.unwrap_or(u64::MAX) >= other.bytes.unwrap_or(u64::MAX)
+    }
+
+    /// Returns a retention that covers both.
+    #[must_use]
+    pub fn union(self, other: Self, default_ms: i64) -> Self {
+        if self.covers(other, default_ms) {
+            self
+        } else if other.covers(self, default_ms) {
+            other
+        } else {
+            let ms = self.max_age_ms(default_ms).max(other.max_age_ms(default_ms));
+            Self { ms: Some(ms), bytes: self.bytes.zip(other.bytes).map(|(a, b)| a.max(b)) }
+        }
+    }
+}
+
+/// A retention that still protects messages after a change has shortened it: the attribute [`PREVIOUS_RETENTION`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Recovery {
+    pub retention: Retention,
+    /// The end of the recovery period, in Unix ms.
+    pub until: i64,
+}
+
+impl Recovery {
+    /// Keeps every message until an operator sets the retention.
+    pub const UNKNOWN: Self = Self { retention: Retention::FOREVER, until: i64::MAX };
+
+    fn parse(text: &str) -> Option<Self> {
+        let (hours, (bytes, until)) = text.split_once(':').and_then(|(a, rest)| Some((a, rest.split_once('@')?)))?;
+        let count = |text: &str| text.parse::<i64>().ok();
+        let ms = Some(count(hours)?.saturating_mul(HOUR_MS)).filter(|ms| *ms > 0);
+        let bytes = Some(count(bytes)?).filter(|bytes| *bytes > 0).map(i64::unsigned_abs);
+        Some(Self { retention: Retention { ms, bytes }, until: count(until)? })
+    }
+}
+
+/// Sets or removes [`PREVIOUS_RETENTION`].
+pub fn set_recovery(attributes: &mut Vec<(String, String)>, recovery: Option<Recovery>) {
+    attributes.retain(|(name, _)| name != PREVIOUS_RETENTION);
+    if let Some(Recovery { retention: Retention { ms, bytes }, until }) = recovery {
+        let value = format!("{}:{}@{until}", ms.unwrap_or(0) / HOUR_MS, bytes.unwrap_or(0));
+        attributes.push((PREVIOUS_RETENTION.into(), value));
+        sort(attributes);
+    }
+}
+
+/// Returns the text of the two attributes that set a retention.
+pub fn retention_values(attributes: &[(String, String)]) -> [Option<&str>; 2] {
+    [RESERVE_TIME, RESERVE_BYTES].map(|name| attributes.iter().find(|(key, _)| key == name).map(|(_, value)| &**value))
+}
+
 /// The settings that a topic's attributes select.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TopicPolicy {
@@ -77,6 +154,7 @@ pub struct TopicPolicy {
     pub reserve_ms: Option<i64>,
     /// The size of the newest messages that retention keeps.
     pub reserve_bytes: Option<u64>,
+    pub recovery: Option<Recovery>,
     /// Whether the broker has recorded when it accepted the first lite topic.
     pub has_lite_since: bool,
     /// Whether every send with a message ID is idempotent.
@@ -92,10 +170,16 @@ impl TopicPolicy {
             let count = get(name)?.parse::<i64>().ok().filter(|count| *count > 0)?;
             Some(count.saturating_mul(unit_ms))
         };
+        let is_unreadable = retention_values(attributes).into_iter().flatten().any(|it| it.parse::<i64>().is_err());
         Self {
+            recovery: if is_unreadable {
+                Some(Recovery::UNKNOWN)
+            } else {
+                get(PREVIOUS_RETENTION).and_then(Recovery::parse)
+            },
             message_type: get(MESSAGE_TYPE).and_then(TopicType::parse),
             lite_expiration_ms: duration(LITE_EXPIRATION, MINUTE_MS),
-            reserve_ms: duration(RESERVE_TIME, 60 * MINUTE_MS),
+            reserve_ms: duration(RESERVE_TIME, HOUR_MS),
             reserve_bytes: duration(RESERVE_BYTES, 1).map(i64::unsigned_abs),
             has_lite_since: get(LITE_SINCE).is_some(),
             dedup: get(DEDUP) == Some("true"),
@@ -108,12 +192,11 @@ impl TopicPolicy {
 
     /// Returns whether the topic has a retention of its own.
     pub fn has_retention(&self) -> bool {
-        self.reserve_ms.is_some() || self.reserve_bytes.is_some()
+        self.retention().is_set()
     }
 
-    /// Returns the age up to which retention keeps the topic's messages. A size limit alone sets no such age.
-    pub fn max_age_ms(&self, default_ms: i64) -> i64 {
-        self.reserve_ms.unwrap_or(if self.has_retention() { i64::MAX } else { default_ms })
+    pub fn retention(&self) -> Retention {
+        Retention { ms: self.reserve_ms, bytes: self.reserve_bytes }
     }
 
     /// Returns whether the topic has type LITE, so that every message must name a lite topic.
@@ -137,6 +220,7 @@ pub fn set_lite_since(attributes: &mut Vec<(String, String)>, since: i64) {
 
 /// Applies attribute changes to a topic's attributes. Attributes that are not named stay unchanged, and an empty value
 /// removes an attribute. [`LITE_SINCE`] is ignored, because a tool may have copied it from another broker.
+/// So is a value of [`PREVIOUS_RETENTION`].
 /// [`REPLACED_BROKERS`] is merged, so that a concurrent or outdated update loses no entry.
 pub fn apply_changes(
     current: &[(String, String)],
@@ -144,6 +228,10 @@ pub fn apply_changes(
 ) -> Result<Vec<(String, String)>, Refusal> {
     let mut updated = current.to_vec();
     for (name, value) in changes.iter().filter(|(name, _)| name != LITE_SINCE) {
+        if name == PREVIOUS_RETENTION {
+            updated.retain(|(key, _)| key != name || !value.is_empty());
+            continue;
+        }
         let keeps_or_removes = current.iter().any(|(key, old)| key == name && (old == value || value.is_empty()));
         if !keeps_or_removes {
             check_attribute(name, value).map_err(|error| Refusal::new(Code::SYSTEM_ERROR, error))?;
@@ -200,6 +288,7 @@ mod tests {
             lite_expiration_ms: Some(2_592_000_000),
             reserve_ms: Some(7_200_000),
             reserve_bytes: None,
+            recovery: None,
             has_lite_since: false,
             dedup: false,
         };
@@ -209,6 +298,28 @@ mod tests {
             assert_eq!(TopicPolicy::of(&apply_changes(&[], &changes).expect("valid")), TopicPolicy::default());
         }
         assert_eq!(TopicPolicy::of(&attributes(&[(RESERVE_TIME, "9223372036854775807")])).reserve_ms, Some(i64::MAX));
+    }
+
+    #[test]
+    fn a_request_can_only_remove_the_previous_retention() {
+        let recovery = Recovery { retention: Retention { ms: Some(2 * HOUR_MS), bytes: None }, until: 7 };
+        let mut stored = Vec::new();
+        set_recovery(&mut stored, Some(recovery));
+        assert_eq!(stored, attributes(&[(PREVIOUS_RETENTION, "2:0@7")]));
+        assert_eq!(TopicPolicy::of(&stored).recovery, Some(recovery));
+        assert_eq!(apply_changes(&stored, &attributes(&[(PREVIOUS_RETENTION, "9:0@9")])), Ok(stored.clone()));
+        assert_eq!(apply_changes(&stored, &attributes(&[(PREVIOUS_RETENTION, "")])), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn a_union_covers_both_retentions() {
+        let limits = [None, Some(1), Some(100)];
+        let all = || {
+            limits.iter().flat_map(|ms| limits.map(|bytes| Retention { ms: *ms, bytes: bytes.map(i64::unsigned_abs) }))
+        };
+        for (a, b) in all().flat_map(|a| all().map(move |b| (a, b))) {
+            assert!(a.union(b, 10).covers(a, 10) && a.union(b, 10).covers(b, 10), "{a:?} and {b:?}");
+        }
     }
 
     #[test]
@@ -235,9 +346,12 @@ mod tests {
     }
 
     #[test]
-    fn unsupported_stored_values_have_no_effect_and_allow_other_changes() {
+    fn unsupported_stored_values_delete_nothing_and_allow_other_changes() {
         let stored = attributes(&[(MESSAGE_TYPE, "FUTURE"), ("other", "x"), (RESERVE_TIME, "soon")]);
-        assert_eq!(TopicPolicy::of(&stored), TopicPolicy::default());
+        assert_eq!(
+            TopicPolicy::of(&stored),
+            TopicPolicy { recovery: Some(Recovery::UNKNOWN), ..TopicPolicy::default() }
+        );
         let changes = attributes(&[(MESSAGE_TYPE, "FUTURE"), ("other", ""), (RESERVE_TIME, "1")]);
         assert_eq!(apply_changes(&stored, &changes), Ok(attributes(&[(MESSAGE_TYPE, "FUTURE"), (RESERVE_TIME, "1")])));
     }

@@ -131,6 +131,21 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'skylark_history_bytes{cluster="c",node_id="a",instance="b0"}'
+        values: 70x9 71x50
+      - series: 'skylark_history_limit_bytes{cluster="c",node_id="a",instance="b0"}'
+        values: 100x60
+    alert_rule_test:
+      - {alertname: SkylarkHistoryFilling, eval_time: 9m, exp_alerts: []}
+      - alertname: SkylarkHistoryFilling
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c, node_id: a, instance: b0}
+            exp_annotations:
+              summary: "History takes over 70% of its space on b0. Add space, or lower a topic's retention."
+
+  - interval: 1m
+    input_series:
       - series: 'skylark_disk_full{cluster="c",node_id="a",instance="b0"}'
         values: 0x9 1x50
     alert_rule_test:

@@ -71,6 +71,13 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is over 80% full. Enlarge it, or lower fileReservedTime."
 
+      # At the limit, the broker deletes the oldest history, or refuses sends with whenLogFull=keepHistory.
+      - alert: SkylarkHistoryFilling
+        expr: skylark_history_bytes > 0.7 * skylark_history_limit_bytes
+        labels: {severity: warning}
+        annotations:
+          summary: "History takes over 70% of its space on {{ $labels.instance }}. Add space, or lower a topic's retention."
+
       - alert: SkylarkDiskFull
         expr: skylark_disk_full == 1
         for: 1m

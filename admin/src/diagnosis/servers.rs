@@ -3,6 +3,7 @@
 //! Invariant: a server that denies a request is never reported as down. Its state is unknown.
 
 use skylark_core::ordered::OrdMap;
+use skylark_core::settings::format_size;
 use skylark_core::wire::body::losses::Loss;
 use skylark_core::wire::body::placement::READ;
 
@@ -12,6 +13,9 @@ use super::replication::RaftGroup;
 use super::survey::{Broker, Details, Namesrv, ReplicaSet, Survey, WRITE, all_brokers, all_topics};
 use super::{Health, Problem, abbreviate, bridges};
 use crate::pluralize;
+
+/// The share of its space above which a broker's history causes a warning. The alert `SkylarkHistoryFilling` has the same.
+const HISTORY_WARNING_PERCENT: u64 = 70;
 
 pub(super) fn check_namesrvs(namesrvs: &[Namesrv], problems: &mut Vec<Problem>) {
     let (brokers, topics) = (all_brokers(namesrvs), all_topics(namesrvs));
@@ -188,7 +192,36 @@ pub(super) fn check_broker(set: &ReplicaSet, broker: &Broker, problems: &mut Vec
         let remedy = format!("to allow writes, run: skylark admin addWritePerm -b {name}");
         report("read-only", "is read-only in a NameServer's routes", &remedy);
     }
+    if broker.is_master() {
+        problems.extend(history_warnings(&server, address, details));
+    }
     problems.extend(details.losses.iter().map(|loss| lost(&server, address, loss)));
+}
+
+fn history_warnings(server: &str, address: &str, details: &Details) -> Vec<Problem> {
+    let mut warnings = Vec::new();
+    let space = details.statistic::<u64>("historyBytes").zip(details.statistic::<u64>("historyLimitBytes"));
+    if let Some((bytes, limit)) = space.filter(|(bytes, limit)| *bytes > limit / 100 * HISTORY_WARNING_PERCENT) {
+        let keeps = details.setting::<String>("whenLogFull").is_some_and(|value| value == "keepHistory");
+        let effect = if keeps { "refuses sends" } else { "deletes the oldest history" };
+        let (bytes, limit) = (format_size(bytes), format_size(limit));
+        let message = format!("{server} stores {bytes} of history, and {effect} at about {limit}");
+        warnings.push((
+            "history-filling",
+            message,
+            "add disk space, raise maxLogBytes, or lower a topic's retention".into(),
+        ));
+    }
+    if let Some(topic) = details.statistic::<String>("unknownRetention") {
+        let message = format!("{server} does not know the retention of topic {topic}, and keeps all its messages");
+        let remedy =
+            format!("set the intended retention, for example: skylark topic update '{topic}' --retention forever");
+        warnings.push(("retention-unknown", message, remedy));
+    }
+    warnings
+        .into_iter()
+        .map(|(kind, message, remedy)| Problem::degraded(kind, address, message, remedy).into_warning())
+        .collect()
 }
 
 fn lost(server: &str, address: &str, loss: &Loss) -> Problem {

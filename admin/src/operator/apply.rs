@@ -63,6 +63,9 @@ impl Cluster {
         changed.retain(|it| {
             it.before.as_ref().is_none_or(|old| !changed_attributes(&old.attributes, &it.after.attributes).is_empty())
         });
+        if let Some(shortening) = self.shortening(&plan).await {
+            self.cmd.note(shortening.describe(false));
+        }
         let updates = self.update_topic(changed).await;
         self.check_failures()?;
         self.warn_of_effects(&plan).await;

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use skylark_core::topic_attributes::TopicPolicy;
 use skylark_core::wire::body::storage::{
-    LOG_LIMIT, REPLICA_INCOMPLETE, REPLICA_UNSUPPORTED, SYSTEM_TOPIC, TopicStorage,
+    LOG_LIMIT, REPLICA_INCOMPLETE, REPLICA_UNSUPPORTED, RETENTION_UNKNOWN, SYSTEM_TOPIC, TopicStorage,
 };
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Admin, Request};
@@ -95,6 +95,9 @@ fn explain_problem(problem: &str) -> &str {
             "a replica is an older or Apache broker, and lacks the messages that are older than its log; upgrade or replace it before a failover"
         }
         LOG_LIMIT => "the retention size does not fit in maxLogBytes; lower the size, or raise maxLogBytes",
+        RETENTION_UNKNOWN => {
+            "it has lost the retention or cannot read it, so it keeps every message; set the retention again"
+        }
         unknown => unknown,
     }
 }

@@ -110,27 +110,31 @@ pub struct Hold {
     pub topics: Vec<String>,
 }
 
-/// The broker's behavior when the log or the disk is full and the oldest segment has messages that a [`Hold`] protects.
+/// The broker's behavior when the log or the disk is full of messages that a [`Hold`] or a topic's retention protects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WhenLogFull {
-    /// Refuse new messages.
+    /// Refuse new messages for a hold, but shorten a topic's history.
     #[default]
     Refuse,
+    /// Refuse new messages for a topic's history too.
+    KeepHistory,
     /// Delete the oldest segment, and count the held messages in it as dropped.
     DropOldest,
 }
 
 impl WhenLogFull {
-    /// Parses `refuse` or `dropOldest`. The error lists the valid values.
+    /// Parses `refuse`, `keepHistory` or `dropOldest`. The error lists the valid values.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let found = [Self::Refuse, Self::DropOldest].into_iter().find(|value| value.name().eq_ignore_ascii_case(text));
-        found.ok_or_else(|| "refuse or dropOldest".into())
+        let mut values = [Self::Refuse, Self::KeepHistory, Self::DropOldest].into_iter();
+        let found = values.find(|value| value.name().eq_ignore_ascii_case(text));
+        found.ok_or_else(|| "refuse, keepHistory or dropOldest".into())
     }
 
     /// Returns the value as it is written in settings.
     pub fn name(self) -> &'static str {
         match self {
             Self::Refuse => "refuse",
+            Self::KeepHistory => "keepHistory",
             Self::DropOldest => "dropOldest",
         }
     }

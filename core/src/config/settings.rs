@@ -68,7 +68,7 @@ crate::settings_with_tls! {
     "deleteFileBatchMax" "" live retention.batch = number(1..=1000), "Maximum number of segments deleted in one retention run.";
     "cleanResourceInterval" "" live retention.interval = number(100..=HOURS), "Interval between retention runs, in ms.";
     "maxLogBytes" "" fixed max_log_bytes = bytes(0..=1 << 50), "Maximum size of the commit log, such as 200M; 0 means unlimited. At the limit, the oldest segments are deleted before they expire. Must be at least two segments.";
-    "whenLogFull" "" live when_log_full = when_log_full() as format_when_log_full, "Behavior when the log or the disk is full of messages that a bridge has not sent yet, or that another hold protects: refuse (refuse new messages) or dropOldest (delete the oldest messages and count them).";
+    "whenLogFull" "" live when_log_full = when_log_full() as format_when_log_full, "Behavior when the log or the disk is full of messages that a bridge has not sent yet, or that another hold protects: refuse (refuse new messages), keepHistory (also refuse them instead of shortening a topic's retention) or dropOldest (delete the oldest messages and count them).";
 
     "autoCreateTopicEnable" "" live auto_create_topic = boolean(), "Create a topic automatically on the first send to it.";
     "defaultTopicQueueNums" "" live default_topic_queues = number(1..=1024), "Maximum number of queues in an automatically created topic.";

@@ -55,6 +55,17 @@ pub(super) fn log_event(event: &ServerEvent) {
             "runtime settings override the configuration; a broker keeps them across restarts, but a NameServer does not"
         ),
         ServerEvent::TopicCreated { topic } => info!(%topic, "topic created"),
+        ServerEvent::RetentionShortened { topic } => warn!(
+            %topic,
+            "the topic's retention was shortened; to recover the messages beyond it, restore the retention within a day"
+        ),
+        ServerEvent::RecoveryEnded { topic, is_for_space: false } => {
+            warn!(%topic, "the recovery period has ended, so the messages beyond the topic's retention are deleted");
+        }
+        ServerEvent::RecoveryEnded { topic, is_for_space: true } => warn!(
+            %topic,
+            "deleting messages that a shortened retention had left recoverable, because sends need their space"
+        ),
         ServerEvent::QueuesUnreadable { topic, queues, messages } => warn!(
             %topic,
             queues,

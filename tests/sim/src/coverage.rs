@@ -117,7 +117,7 @@ pub const REQUIRED: &[&str] = &[
     "loss reported",
     "records kept beyond their segment",
     "kept records copied to a replica",
-    "unlimited retention checked",
+    "kept history checked",
     "catalog changed while it had two owners",
     "catalog converged after a store was lost",
     "catalog moved between Raft groups",

@@ -1,7 +1,7 @@
 //! Simulated nodes. This module creates the production state machines, opens the broker stores, and passes requests,
 //! timeouts and I/O results to them as a real server does.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
@@ -14,6 +14,7 @@ use skylark_core::machine::{Admission, Machine as _};
 use skylark_core::output::Resync;
 use skylark_core::record::{self, ScanResult};
 use skylark_core::time::{Instant, Now, Unix};
+use skylark_core::topic_attributes::{Retention, TopicPolicy};
 use skylark_core::wire::body::tables::GroupOffsets;
 use skylark_core::wire::body::{OffsetTable, RaftMeta, TopicConfigTable};
 use skylark_core::wire::ha::ReplicationFrame;
@@ -313,11 +314,11 @@ pub fn offset_table(disk: &SimFs) -> OffsetTable {
 /// The `reserve.time` of a topic that keeps its messages forever.
 pub const FOREVER: &str = "2147483647";
 
-/// Returns the topics whose saved retention is [`FOREVER`].
-pub fn unlimited_topics(disk: &SimFs) -> BTreeSet<String> {
+/// Returns the saved retention of each topic.
+pub fn retentions(disk: &SimFs) -> BTreeMap<String, Retention> {
     let table = disk.content(&format!("{STORE}/{}", Table::Topics.name())).unwrap_or_default();
     let topics = TopicConfigTable::decode(&table).unwrap_or_default().topics.into_iter();
-    topics.filter(|topic| topic.attributes.iter().any(|(_, value)| value == FOREVER)).map(|topic| topic.name).collect()
+    topics.map(|topic| (topic.name, TopicPolicy::of(&topic.attributes).retention())).collect()
 }
 
 /// Returns the stored offsets of the consumer groups in `0..groups`, by group, topic and queue.

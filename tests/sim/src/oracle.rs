@@ -10,7 +10,7 @@
 
 mod deferred;
 mod final_check;
-mod history;
+pub mod history;
 mod leaders;
 mod ledger;
 mod light;

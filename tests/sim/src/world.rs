@@ -25,6 +25,7 @@ use skylark_core::machine::Machine as _;
 use skylark_core::output::{Output, Resync};
 use skylark_core::session::Incoming;
 use skylark_core::time::Now;
+use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{Attempt, Request};
 use skylark_store::{StoreCompletion, StoreRequest};
 
@@ -35,6 +36,7 @@ use crate::edge::{APPLICATION, EdgeNode, Edges};
 use crate::light;
 use crate::net::{LinkFaults, Partitions, Socket};
 use crate::node::{self, Machine, Node, Role};
+use crate::oracle::history::FIRST_RETENTION_REQUEST;
 use crate::oracle::{ObservedRequest, Oracle};
 use crate::plan::Plan;
 use crate::random::TraceHash;
@@ -489,6 +491,11 @@ impl World {
             #[cfg(not(target_arch = "wasm32"))]
             Output::Reply { call, reply } if call.conn == OPERATOR && call.opaque < 0 => {
                 self.on_command_response(call.opaque, &reply);
+            }
+            Output::Reply { call, reply } if call.conn == OPERATOR && call.opaque >= FIRST_RETENTION_REQUEST => {
+                if !matches!(reply, Reply::Refused(_)) {
+                    self.oracle.on_retention_acked(self.logical_broker(node).unwrap_or(node), call.opaque);
+                }
             }
             Output::Reply { call, reply } => {
                 if self.has_catalog_changes() && call.conn == OPERATOR && call.opaque >= FIRST_CHANGE {

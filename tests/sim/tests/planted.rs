@@ -65,10 +65,15 @@ const DETECTING_SEEDS: &[(Bug, PlanFn, u64)] = &[
     (Bug::HoldNeedsCommit, Plan::edge, 17),
     (Bug::CatalogLastWriteWins, Plan::catalog, 20),
     (Bug::CatalogSavedFirst, Plan::catalog, 61),
+    (Bug::ConsumedHistoryDeleted, retentions, 0),
 ];
 
 fn light(seed: u64, seconds: u64) -> Plan {
     Plan::new(seed, seconds).with_light_queues()
+}
+
+fn retentions(seed: u64, seconds: u64) -> Plan {
+    Plan::new(seed, seconds).with_retentions()
 }
 
 /// Returns a plan in which a bridge reconnects while the center is still flushing its last batch.

@@ -73,12 +73,12 @@ fn describe_shows_the_size_and_the_retention_in_effect() {
     cli.wait_until("topic describe audit", "/brokers/1/storage/bytes", bytes[1].clone());
     assert_eq!((storage(cli, "audit", "keptBytes"), storage(cli, "audit", "oldestStoredAt")), (bytes, oldest));
 
-    assert!(warnings(cli, "topic update audit --retention never --dry-run").contains("--retention forever"));
     cli.text("group create billing --attribute retention.hold=audit");
     for (flags, shown) in [
         ("--perm rw", "30d or 2.0 MiB"),
         ("--retention never", "2.0 MiB"),
-        ("--retention-size never", "3d (broker default)"),
+        ("--retention-size default", "3d (broker default)"),
+        ("--retention 2w", "14d"),
         ("--retention forever", "forever"),
     ] {
         cli.text(&format!("topic update audit {flags}"));
@@ -90,6 +90,51 @@ fn describe_shows_the_size_and_the_retention_in_effect() {
     assert!(apply(cli, &json!({ "audit": { "retentionSize": "10G" } })).contains("raise maxLogBytes"));
     assert!(warnings(cli, "topic update DefaultCluster --retention 30d").contains("a system topic"));
     assert_eq!(storage(cli, "DefaultCluster", "retentionMs"), [3 * DAY_MS; 2]);
+}
+
+#[test]
+fn a_shorter_retention_names_its_cost_and_can_be_undone() {
+    let cluster = Cluster::builder().masters(1).settings(CAP).settings("fileReservedTime=0\n").start();
+    let cli = Cli { namesrv: &cluster.namesrv.namesrv, brokers: 1, user: None };
+    wait_for_brokers(cli, "broker-0");
+    cli.text("topic create audit --retention forever");
+    cli.text("produce audit 1 2 3");
+    overwrite_log(cluster.node(0));
+    let undo = "skylark topic update 'audit' --retention forever";
+    for flag in ["--dry-run", ""] {
+        let text = warnings(cli, &format!("topic update audit --retention default {flag}"));
+        let cost = "excludes 3 messages, of which the oldest is less than an hour old";
+        assert!(text.contains(cost) && text.contains("recoverable for a day") && text.contains(undo), "{text}");
+    }
+    overwrite_log(cluster.node(0));
+    assert!(cli.text("topic describe audit").contains("recoverable for 24h"));
+    assert!(cli.text("topic update audit --retention forever").contains("-> reserve.time=forever"));
+    assert_eq!(consume(cli, "audit --from earliest --count 3").len(), 3);
+
+    let shortened = json!({ "messages": 3, "recoverable": false, "undo": undo });
+    let mut report = cli.json("topic update audit --retention default --yes")["shortened"].take();
+    assert!(report.as_object_mut().expect("an object").remove("oldestAgeMs").is_some_and(|age| age.is_i64()));
+    assert_eq!(report, shortened);
+    overwrite_log(cluster.node(0));
+    assert_eq!(storage(cli, "audit", "bytes"), [0]);
+}
+
+#[test]
+fn status_warns_before_history_fills_the_log() {
+    let cluster = Cluster::builder().masters(1).settings(CAP).settings("whenLogFull=keepHistory\n").start();
+    let cli = Cli { namesrv: &cluster.namesrv.namesrv, brokers: 1, user: None };
+    wait_for_brokers(cli, "broker-0");
+    cli.text("topic create audit --retention forever");
+    let mut conn = cluster.node(0).connect();
+    let mut send = || conn.send("audit", 0, "", &vec![1; 200 << 10]).expect("a response");
+    for _ in 0..12 {
+        send().expect("a stored message");
+    }
+    let message = find(&cli.json("status")["problems"], "kind", "history-filling")["message"].to_string();
+    assert!(message.contains("stores 2.3 MiB of history, and refuses sends at about 3.0 MiB"), "{message}");
+    assert!((0..20).any(|_| send().is_err()));
+    let text = String::from_utf8(cli.run("status", b"").stdout).expect("UTF-8 text");
+    assert!(text.contains("of which [audit] is the largest") && !text.contains("lost"), "{text}");
 }
 
 #[test]

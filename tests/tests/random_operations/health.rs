@@ -88,13 +88,6 @@ impl Trial {
 
     fn check_loss(&mut self, problem: &Value) {
         let message = text(&problem["message"]);
-        if (problem["cause"] == "cap" || problem["cause"] == "age")
-            && problem["group"] == "shop-npm-jobs"
-            && text(&problem["topic"]).starts_with("%RETRY%")
-        {
-            self.load.ledger().lost_retries.insert(message, problem["count"].as_u64().unwrap_or(0) as usize);
-            return;
-        }
         let loss = self.model.losses.iter_mut().find(|(broker, _)| message.contains(&**broker));
         *loss.unwrap_or_else(|| panic!("rule 1: no step explains this loss: {problem}")).1 = false;
     }

@@ -15,8 +15,6 @@ const DELAY_MS: u64 = 3000;
 /// The open faults that the test meets. It counts their victims instead of failing. A fix removes its entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KnownFault {
-    /// S3: retries expire after `fileReservedTime`, although their topic has a longer retention.
-    RetriesLackRetention,
     /// S4: a drain leaves retained history on the retired broker.
     DrainStrandsHistory,
 }
@@ -49,8 +47,6 @@ pub struct Ledger {
     pub is_unplanned: bool,
     /// Whether the current step moves keys without keeping their order, or loses some of their messages.
     pub may_reorder: bool,
-    /// The count in each report of the npm worker's lost retries, for [`KnownFault::RetriesLackRetention`].
-    pub lost_retries: BTreeMap<String, usize>,
     step: usize,
     sent: Vec<Sent>,
     /// The Unix time of each first delivery in ms, by client and body.
@@ -157,8 +153,8 @@ impl Ledger {
         Ok(())
     }
 
-    pub fn check_delivery(&mut self, end: usize) -> Result<(), String> {
-        let (mut violations, mut retries) = (Violations::default(), 0);
+    pub fn check_delivery(&self, end: usize) -> Result<(), String> {
+        let mut violations = Violations::default();
         for (sent, client) in self.sent[..end].iter().flat_map(|sent| CLIENTS.map(|client| (sent, client))) {
             let case = || [format!("{client}: {}", sent.describe())];
             match self.received_at(client, &sent.body) {
@@ -166,17 +162,11 @@ impl Ledger {
                     violations.add("rule 1: a delayed message arrived early", case());
                 }
                 None if sent.is_destroyed => {}
-                None if sent.kind() == "job" && client == "npm" && retries < self.lost_retries.values().sum() => {
-                    retries += 1;
-                }
                 None => violations.add("rule 1: an acknowledged message did not arrive", case()),
                 Some(_) => {}
             }
         }
-        violations
-            .is_empty()
-            .then(|| self.count_victims(KnownFault::RetriesLackRetention, retries))
-            .ok_or_else(|| violations.to_string())
+        if violations.is_empty() { Ok(()) } else { Err(violations.to_string()) }
     }
 
     /// Checks that a new reader has found the first `end` messages. A drain gives up the consumed messages of topics

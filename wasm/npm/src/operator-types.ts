@@ -188,9 +188,9 @@ export interface TopicDefinition {
   readonly type?: "NORMAL" | "FIFO" | "DELAY" | "TRANSACTION" | "LITE" | "PRIORITY" | undefined;
   /** The number of queues on each broker, if the topic is new. Default: 8. */
   readonly queues?: number | undefined;
-  /** The age limit of messages, in whole hours, such as "24h", "7d" or "forever". "never" unsets it. */
+  /** The age limit of messages, in whole hours, such as "24h", "7d" or "forever". "default" unsets it. */
   readonly retention?: string | undefined;
-  /** The size of the newest messages that each broker keeps, such as "10G". "never" unsets it. */
+  /** The size of the newest messages that each broker keeps, such as "10G". "default" unsets it. */
   readonly retentionSize?: string | undefined;
   /** The time without a new message after which a lite topic is deleted, such as "30m" or "never". */
   readonly liteExpiration?: string | undefined;
@@ -269,7 +269,13 @@ export interface TopicStorage {
   /** Whether the limits are the topic's own or the broker's default. */
   readonly retentionSource: "topic" | "broker";
   /** The reason why the broker cannot honor the topic's retention, which the result's `warnings` explain. */
-  readonly retentionProblem: "system-topic" | "replica-unsupported" | "replica-incomplete" | "log-limit" | null;
+  readonly retentionProblem:
+    | "system-topic"
+    | "replica-unsupported"
+    | "replica-incomplete"
+    | "log-limit"
+    | "retention-unknown"
+    | null;
   /** The broker's limit for all topics together, or null if only its disk limits them. */
   readonly maxLogBytes: number | null;
   /** The consumer groups whose uncommitted messages are kept beyond the limits. */

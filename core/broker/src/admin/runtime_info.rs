@@ -19,6 +19,9 @@ use crate::{Broker, HandlerResult, Status};
 impl<S: Store> Broker<S> {
     /// Handles a runtime info request.
     pub(crate) fn broker_info(&mut self, now: Now) -> HandlerResult<S::LogSlice> {
+        if self.tables.topics.has_retentions() {
+            self.log.enable_topic_sizes();
+        }
         let mut entries = self.traffic_stats(now);
         let Status { role, end, flushed, visible } = self.status();
         let (consumers, producers) = self.clients.groups.counts();
@@ -116,6 +119,7 @@ impl<S: Store> Broker<S> {
             add(&format!("trimmed, {reason}"), totals.to_string());
         }
         self.describe_refusals(&mut add);
+        self.describe_history(&mut add);
         if self.config.max_log_bytes > 0 || self.has_holds() || self.retention.is_refusing {
             let held = self.active_holds().map(|hold| self.held_bytes(&hold.group)).max().unwrap_or(0);
             add("maxLogBytes", self.config.max_log_bytes.to_string());

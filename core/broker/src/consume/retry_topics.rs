@@ -70,7 +70,7 @@ impl<S: Store> Broker<S> {
 
     /// Returns the groups that keep pop retries in the topic `name`, each with the topic of those retries. There are
     /// several only in a store from a release that shared the name.
-    fn retry_owners<'a>(&'a self, name: &'a str) -> Vec<(&'a str, &'a str)> {
+    pub(crate) fn retry_owners<'a>(&'a self, name: &'a str) -> Vec<(&'a str, &'a str)> {
         let Some(namesake) = name.strip_prefix(RETRY) else { return Vec::new() };
         if let Some(owner) = parse_unique_retry(namesake) {
             return Vec::from([owner]);

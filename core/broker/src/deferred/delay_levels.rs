@@ -78,6 +78,11 @@ impl DelayProgress {
         (level.next < range.end).then_some(level.next)
     }
 
+    /// Returns the number of a level's undelivered messages, given the offsets of its queue.
+    pub fn pending(&self, index: usize, offsets: &Range<QueueOffset>) -> u64 {
+        self.levels.get(index).map_or(0, |level| offsets.end.saturating_sub(level.next.max(offsets.start)))
+    }
+
     /// Returns when to deliver the next message of the delay level at `index`, or `None` if that message is due now.
     ///
     /// `due` is the message's due time in Unix milliseconds. Even if the clock is set back, the message waits no longer

@@ -124,25 +124,28 @@ impl<S: Store> Broker<S> {
             return Ok(());
         }
         self.log.enable_topic_sizes();
+        if self.pending_bytes(topic) <= limit {
+            return Ok(());
+        }
+        let reason = "delayed messages take half of the broker's storage, and their delivery needs the rest; wait for their delivery, or free up space";
+        Err(unavailable(reason).into())
+    }
+
+    /// Estimates the size of the undelivered messages in the timer topic or the delay-level topic. It is 0 until the
+    /// topic sizes are counted.
+    pub(crate) fn pending_bytes(&self, topic: &str) -> u64 {
         let queues = self.log.queues();
-        let Some(key) = queues.topic_key(topic) else { return Ok(()) };
-        let Some(bytes) = self.log.topic_size(key).filter(|bytes| *bytes > limit) else { return Ok(()) };
+        let Some(key) = queues.topic_key(topic) else { return 0 };
         let (mut stored, mut pending) = (0, 0);
         for id in 0..queues.queue_count(key) {
             let range = queues.range(key, id);
             stored += range.end - range.start;
             pending += match topic {
                 TIMER_TOPIC => self.deferred.timer.pending(range.end),
-                _ => {
-                    range.end.saturating_sub(self.deferred.levels.next_offset(id as usize, queues).unwrap_or(range.end))
-                }
+                _ => self.deferred.levels.pending(id as usize, &range),
             };
         }
-        if bytes / stored.max(1) * pending <= limit {
-            return Ok(());
-        }
-        let reason = "delayed messages take half of the broker's storage, and their delivery needs the rest; wait for their delivery, or free up space";
-        Err(unavailable(reason).into())
+        self.log.topic_size(key).unwrap_or(0) / stored.max(1) * pending.min(stored)
     }
 
     /// Checks that the log may grow by a record that a bridge needs to make progress: a dead letter or a lane marker.
@@ -211,7 +214,12 @@ impl<S: Store> Broker<S> {
         let Some(blocker) = blocker else {
             return format!("{what}, and its oldest segment cannot be deleted yet; retry, and see the broker's log");
         };
-        let Claim { group, topic, is_hold, .. } = &blocker.claim;
+        let Claim { group, topic, is_hold, is_history } = &blocker.claim;
+        if *is_history {
+            return format!(
+                "{what}: it keeps the history of its topics, of which [{topic}] is the largest; {add_space}, lower a topic's retention, or set whenLogFull=refuse to delete the oldest history"
+            );
+        }
         let (cause, release) = match (group.strip_prefix(BRIDGE_GROUP_PREFIX), &blocker.queue) {
             (Some(name), Some(_)) => (
                 format!("bridge [{name}] has not yet copied the oldest messages of topic [{topic}]"),

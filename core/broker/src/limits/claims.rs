@@ -20,7 +20,10 @@ impl<S: Store> Broker<S> {
 
     /// Returns whether a message that the last run found still keeps its segment.
     pub(crate) fn is_claimed(&self, blocker: &Blocker) -> bool {
-        let Claim { group, topic, is_hold, .. } = &blocker.claim;
+        let Claim { group, topic, is_hold, is_history } = &blocker.claim;
+        if *is_history {
+            return self.config.when_log_full == WhenLogFull::KeepHistory;
+        }
         let is_claimed = blocker.queue.as_ref().is_none_or(|(source, offset)| {
             let applies = if *is_hold {
                 self.has_hold(group, topic)
@@ -34,7 +37,7 @@ impl<S: Store> Broker<S> {
             };
             applies && self.claimed_from(group, source) <= *offset
         });
-        is_claimed && self.config.when_log_full == WhenLogFull::Refuse
+        is_claimed && self.config.when_log_full != WhenLogFull::DropOldest
     }
 
     /// Makes sends wait for another retention run.
@@ -46,7 +49,8 @@ impl<S: Store> Broker<S> {
     }
 
     pub(crate) fn has_consumers(&self, topic: &str) -> bool {
-        self.held_topic(topic, "").is_some() || !self.tables.offsets.groups_of_topic(topic).all(is_system_group)
+        self.active_holds().any(|hold| self.is_held_by(hold, topic))
+            || !self.tables.offsets.groups_of_topic(topic).all(is_system_group)
     }
 
     /// Returns the first offset of a queue that a group has not committed and that is not past `reserve.time`. The empty

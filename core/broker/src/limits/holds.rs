@@ -1,5 +1,5 @@
 //! Determines which messages are held, from the holds and their groups' committed offsets. A queue without a committed
-//! offset is held from its first message.
+//! offset is held from its first message. A hold also covers its group's retries.
 
 use skylark_core::config::Hold;
 use skylark_core::ids::QueueOffset;
@@ -8,7 +8,7 @@ use skylark_core::prelude::*;
 use skylark_core::record::{Record, properties};
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::light::LiteTopic;
-use skylark_core::wire::names::BRIDGE_GROUP_PREFIX;
+use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, RETRY_PREFIX, retried_topic};
 use skylark_core::wire::request::QueueRef;
 use skylark_store::Store;
 use skylark_store::consume_queue::TopicKey;
@@ -16,6 +16,10 @@ use skylark_store::consume_queue::TopicKey;
 use crate::Broker;
 use crate::consume::source::Source;
 use crate::limits::state::HoldCounts;
+
+fn is_listed(hold: &Hold, topic: &str) -> bool {
+    hold.topics.iter().any(|held| held == topic)
+}
 
 impl<S: Store> Broker<S> {
     /// Returns the numbers of refused sends and dropped messages since startup.
@@ -28,13 +32,37 @@ impl<S: Store> Broker<S> {
     #[must_use]
     pub fn has_held_messages(&self) -> bool {
         self.active_holds().any(|hold| {
-            let mut queues = hold.topics.iter().flat_map(|held| self.held_queues(held));
+            let mut queues = self.held_topics(hold).into_iter().flat_map(|held| self.held_queues(held));
             queues.any(|(source, end)| self.uncommitted_from(&hold.group, &source) < end)
         })
     }
 
     pub(crate) fn has_holds(&self) -> bool {
         self.active_holds().next().is_some()
+    }
+
+    /// Returns the topics of a hold, and the retry topics that inherit it.
+    pub(crate) fn held_topics<'a>(&'a self, hold: &'a Hold) -> Vec<&'a str> {
+        let own = self.tables.topics.get(&format!("{RETRY_PREFIX}{}", hold.group)).map(|topic| &*topic.config.name);
+        let popped = self.tables.offsets.topics(&hold.group).into_iter().filter(|name| Some(*name) != own);
+        let retries = popped.chain(own).filter(|name| self.inherits_hold(hold, name) && !is_listed(hold, name));
+        hold.topics.iter().map(String::as_str).chain(retries).collect()
+    }
+
+    pub(crate) fn is_held_by(&self, hold: &Hold, topic: &str) -> bool {
+        is_listed(hold, topic) || self.inherits_hold(hold, topic)
+    }
+
+    /// Returns whether the topic `name` can have retries of held messages. Another group can own the name of a retry
+    /// topic, and would never release the hold.
+    fn inherits_hold(&self, hold: &Hold, name: &str) -> bool {
+        let Some(rest) = name.strip_prefix(RETRY_PREFIX) else { return false };
+        let has_offset = self.tables.offsets.queue_offsets(&hold.group, name).is_some();
+        if rest == hold.group {
+            has_offset || self.retry_owners(name).is_empty()
+        } else {
+            has_offset && retried_topic(name, &hold.group).is_some_and(|topic| is_listed(hold, topic))
+        }
     }
 
     /// Returns the distance from a group's oldest held message to the end of the log, as of the last retention run.
@@ -44,17 +72,17 @@ impl<S: Store> Broker<S> {
             return self.log.end().0.saturating_sub(floor.max(self.log.start()).0);
         }
         // The hold keeps no segment, so only its own topics count.
-        let bytes = |topic: &String| {
+        let bytes = |topic: &str| {
             let logged = self.log.queues().topic_key(topic).map_or(Some(0), |key| self.log.topic_size(key));
             logged.unwrap_or(self.log.size()) + self.log.kept().bytes_in(topic, floor..self.log.released())
         };
-        self.active_holds().filter(|hold| hold.group == group).flat_map(|hold| &hold.topics).map(bytes).sum()
+        self.active_holds().filter(|hold| hold.group == group).flat_map(|hold| self.held_topics(hold)).map(bytes).sum()
     }
 
     /// Returns the offset from which an ordinary queue is held, or `None` if no hold covers it.
     pub(crate) fn held_from(&self, topic: TopicKey, queue_id: u32) -> Option<QueueOffset> {
         let name = || self.log.queues().topic_name(topic);
-        let holds = self.active_holds().filter(|hold| hold.topics.iter().any(|held| held == name()));
+        let holds = self.active_holds().filter(|hold| self.is_held_by(hold, name()));
         holds.map(|hold| self.uncommitted_from(&hold.group, &Source::Queue(topic, queue_id))).min()
     }
 
@@ -73,7 +101,7 @@ impl<S: Store> Broker<S> {
     }
 
     pub(crate) fn has_hold(&self, group: &str, topic: &str) -> bool {
-        self.active_holds().any(|hold| hold.group == group && hold.topics.iter().any(|held| held == topic))
+        self.active_holds().any(|hold| hold.group == group && self.is_held_by(hold, topic))
     }
 
     /// Returns the held topic that covers a message which is sent to `topic` with the properties `text`.

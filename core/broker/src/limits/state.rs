@@ -13,7 +13,7 @@ pub struct Claim {
     pub group: String,
     pub topic: String,
     pub is_hold: bool,
-    /// Whether the topic's own retention makes the claim. It covers consumed messages too, and stops no send.
+    /// Whether the topic's own retention makes the claim. It covers consumed messages too.
     pub is_history: bool,
 }
 
@@ -34,7 +34,7 @@ pub struct Blocker {
 impl Blocker {
     /// Returns whether the message makes the broker refuse producers too, given `cleanFileForciblyEnable`.
     pub fn stops_producers(&self, clean_forcibly: bool) -> bool {
-        self.claim.is_hold || self.queue.is_none() || !clean_forcibly
+        self.claim.is_hold || self.claim.is_history || self.queue.is_none() || !clean_forcibly
     }
 }
 

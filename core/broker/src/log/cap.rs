@@ -151,6 +151,16 @@ impl<S: Store, A> Log<S, A> {
         }
     }
 
+    /// Returns the start of the segment that the waiting sends reach, and the number of bytes that must be freed before
+    /// that segment can be filled within `maxLogBytes`. The number is 0 if the log is not at the limit.
+    pub fn cap_shortage(&self) -> (LogPos, u64) {
+        let (wanted, segment) = (self.end().max(self.cap.wanted_end), self.segment_size());
+        let end = wanted.0.next_multiple_of(segment);
+        let size = end.saturating_sub(self.start().0) + self.kept().disk_bytes();
+        let is_short = self.start_for(wanted, self.cap.limit) > self.start();
+        (LogPos(end.saturating_sub(segment)), if is_short { size.saturating_sub(self.cap.max_log_bytes) } else { 0 })
+    }
+
     /// Returns the time at which retention must run because of the limit.
     pub(super) fn cap_deadline(&self) -> Option<Instant> {
         if self.cap.is_held || self.required_start() == self.start() {

@@ -57,6 +57,8 @@ pub struct PlannedDeletion {
     pub needed_to_append: LogPos,
     /// The bytes by which the store exceeds `maxLogBytes` or the disk's threshold.
     pub excess: u64,
+    /// The bytes to free before a disk above `diskSpaceWarningLevelRatio` accepts sends again, or 0.
+    pub over_threshold: u64,
     /// The reason of `for_disk`.
     pub disk_reason: Reason,
 }
@@ -343,7 +345,7 @@ impl<S: Store, A> Log<S, A> {
     /// for [`Self::delete_planned`].
     pub fn handle_measured(&mut self, now: Now, config: &BrokerConfig, load_id: LoadId, usage: &DiskUsage) {
         let space = [usage.log, usage.queues];
-        let disk = usage.log.filter(|_| config.when_log_full == WhenLogFull::Refuse);
+        let disk = usage.log.filter(|_| config.when_log_full != WhenLogFull::DropOldest);
         self.retention.max_size = disk.map(|disk| self.size().saturating_add(disk.free));
         let disk = disk.filter(|_| config.retention.clean_forcibly);
         self.cap.bridge_limit = disk.map_or(0, |disk| config.retention.safe_size(self.size(), disk).max(1));
@@ -427,7 +429,18 @@ impl<S: Store, A> Log<S, A> {
         for_disk = for_disk.max(needed_to_send);
         let for_cap = self.plan_for_cap(now);
         let for_usage = config.retention.evaluate(&RetentionInput { out_of_space: false, ..*input }).new_start;
-        PlannedDeletion { for_age, for_disk, for_usage, for_cap, needed_to_send, needed_to_append, excess, disk_reason }
+        let over_threshold = if self.retention.full { config.retention.excess(input) } else { 0 };
+        PlannedDeletion {
+            for_age,
+            for_disk,
+            for_usage,
+            for_cap,
+            needed_to_send,
+            needed_to_append,
+            excess,
+            over_threshold,
+            disk_reason,
+        }
     }
 
     /// Returns the deletion that waits for approval, if any.
@@ -440,12 +453,31 @@ impl<S: Store, A> Log<S, A> {
         self.retention.wants_checkpoint()
     }
 
+    /// Replaces a postponed deletion with a new run.
+    pub fn cancel_postponed_deletion(&mut self) {
+        self.retention.awaiting_checkpoint = None;
+        self.rerun_retention();
+    }
+
     /// Ends the planned deletion by deleting the segments below `new_start`. `is_held` is whether a claim prevents a
     /// deletion that is needed to accept sends.
     pub fn delete_planned(&mut self, now: Now, new_start: LogPos, reason: Reason, is_held: bool) {
         (self.retention.op, self.retention.awaiting_checkpoint, self.cap.is_held) = (RetentionOp::None, None, is_held);
         self.delete_segments(now, new_start, reason);
         self.retry_preallocation_if_idle();
+    }
+
+    /// Makes the sends to a full disk wait for the current run, which frees enough space for them.
+    pub fn delay_sends(&mut self) {
+        self.retention.reclaiming |= self.retention.full;
+    }
+
+    /// Measures a full disk after a run that has deleted only parts, so that sends continue at once.
+    pub fn measure_freed_space(&mut self) {
+        if self.retention.full && self.retention.is_idle() {
+            let request = self.measure(true);
+            self.requests.push_back(request);
+        }
     }
 
     /// Retries the preallocation of log space once retention has finished, which is the only way to find out whether

@@ -51,8 +51,14 @@ const DISK_USED: MetricDesc = gauge("skylark_disk_used_percent", "Usage of the f
 const DISK_FULL: MetricDesc =
     gauge("skylark_disk_full", "1 if the broker rejects sends because of disk usage, and 0 if not");
 const LOG_LIMIT: MetricDesc = gauge("skylark_log_limit_bytes", "The setting maxLogBytes, or 0 for no limit");
-const LOG_FULL: MetricDesc =
-    gauge("skylark_log_full", "1 if the broker refuses sends because held messages fill the log, and 0 if not");
+const LOG_FULL: MetricDesc = gauge(
+    "skylark_log_full",
+    "1 if the broker refuses sends because held messages or history fill the log, and 0 if not",
+);
+const HISTORY: MetricDesc =
+    gauge("skylark_history_bytes", "Size of the topics whose retention exceeds fileReservedTime");
+const HISTORY_LIMIT: MetricDesc =
+    gauge("skylark_history_limit_bytes", "Size from which that history is shortened, or stops sends");
 const HELD: MetricDesc = gauge("skylark_held_bytes", "Commit log bytes from a group's oldest held message on");
 const REFUSED: MetricDesc = counter("skylark_refused_sends_total", "Sends refused because the log or disk was full");
 const DROPPED: MetricDesc =
@@ -264,6 +270,10 @@ impl<S: Store> Broker<S> {
     fn collect_hold_metrics(&self, metrics: &mut Metrics) {
         metrics.add(LOG_LIMIT, "", self.config.max_log_bytes);
         metrics.add(LOG_FULL, "", self.retention.is_refusing.into());
+        if let Some((bytes, limit)) = self.history_space() {
+            metrics.add(HISTORY, "", bytes);
+            metrics.add(HISTORY_LIMIT, "", limit);
+        }
         for group in self.active_holds().map(|hold| &*hold.group).collect::<OrdSet<_>>() {
             metrics.add(HELD, &label("consumer_group", group), self.held_bytes(group));
         }

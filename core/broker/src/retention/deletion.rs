@@ -50,8 +50,8 @@ impl Run {
             _ if self.shares.get(topic).is_some_and(|share| share.is_oversized && share.floor <= share.expired) => {
                 LossCause::Expiry
             }
-            Reason::Time | Reason::Disk => LossCause::Age,
-            Reason::Forced | Reason::Leader => LossCause::Disk,
+            Reason::Time | Reason::Disk if !is_history => LossCause::Age,
+            Reason::Time | Reason::Disk | Reason::Forced | Reason::Leader => LossCause::Disk,
             Reason::Cap => LossCause::Cap,
         };
         Loss { is_history: is_history.then_some(true), ..Loss::new(cause, group, topic) }
@@ -110,6 +110,7 @@ impl<S: Store> Broker<S> {
                 (self.retention.deadline, self.retention.awaited) = (None, None);
                 self.expect_losses(Vec::new());
                 let Some(plan) = self.log.planned_deletion() else { break };
+                self.end_recovery_periods(now);
                 let plan = self.agree_on_deletion(plan);
                 self.new_run(plan).into()
             };
@@ -132,7 +133,24 @@ impl<S: Store> Broker<S> {
 
     fn run_stage(&mut self, now: Now, run: &mut Run) -> Next {
         let is_due = self.retention.deadline.is_none_or(|at| at <= now.mono);
+        // The plan may delete what a topic's new retention keeps.
+        let is_outdated = !run.is_mirrored && run.retention_changes != self.tables.topics.retention_changes;
         match mem::replace(&mut run.stage, Stage::Starting) {
+            Stage::Planning(_)
+            | Stage::Starting
+            | Stage::Scanning
+            | Stage::Renewing
+            | Stage::Saving { .. }
+            | Stage::Copying(_)
+                if is_outdated =>
+            {
+                self.log.rerun_retention();
+                self.approve_deletion(now, run, LogPos(0))
+            }
+            Stage::Deleting { has_started: false } if is_outdated && self.log.is_deletion_postponed() => {
+                self.log.cancel_postponed_deletion();
+                run.end()
+            }
             Stage::Planning(mut probes) => {
                 match self.continue_plan(run, &mut probes).map_err(|pause| self.pause(now, pause)) {
                     Ok(()) => Next::Continue(Stage::Starting),
@@ -168,6 +186,10 @@ impl<S: Store> Broker<S> {
                     return self.approve_deletion(now, run, run.limit);
                 }
                 self.record_progress(run, LogPos(0)..run.old_start);
+                for (topic, _) in run.shares.iter().filter(|(_, share)| share.loses_recoverable) {
+                    let event = ServerEvent::RecoveryEnded { topic: topic.clone(), is_for_space: true };
+                    self.out.push_back(Output::Event(event));
+                }
                 Next::Continue(Stage::Copying(self.start_copy(run).into()))
             }
             Stage::Copying(mut copier) => {
@@ -230,7 +252,7 @@ impl<S: Store> Broker<S> {
     /// Records the result of a scan, and moves on to the deletion.
     fn finish_scan(&mut self, now: Now, run: &mut Run) -> Next {
         let mut counts = mem::take(&mut self.retention.counts.topics);
-        counts.retain(|topic, _| topic.is_empty() || self.active_holds().any(|hold| hold.topics.contains(topic)));
+        counts.retain(|topic, _| topic.is_empty() || self.active_holds().any(|hold| self.is_held_by(hold, topic)));
         let state = &mut self.retention;
         (state.counts.topics, state.floors) = (counts, mem::take(&mut run.floors));
         (state.blocker, run.waiting_since) = (run.blocker.take().filter(|_| run.limit < run.plan.needed()), None);
@@ -297,6 +319,8 @@ impl<S: Store> Broker<S> {
         self.log.delete_planned(now, new_start, if is_for_bridge { Reason::Forced } else { run.reason() }, is_held);
         if run.is_partial && new_start > run.old_start {
             self.log.rerun_retention();
+        } else if run.has_drops {
+            self.log.measure_freed_space();
         }
         if new_start <= run.old_start
             || !self.can_lose(run) && run.lost_heads.is_empty() && run.lost_deferred.is_empty()

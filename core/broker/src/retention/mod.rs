@@ -5,7 +5,7 @@
 //! |---|---|
 //! | The other nodes of a Raft group | The leader decides, and disk usage counts only on a majority (`raft::log_start`) |
 //! | A delayed, timer or half message | It is carried to the end of the log, or else limits the deletion (`pending`) |
-//! | A topic's retention | Its records are copied out of the segments, unless space is short and it is among the largest (`plan`, `keep`) |
+//! | A topic's retention | Its records are copied out of the segments, unless they yield to a shortage of space (`plan`, `space`, `keep`) |
 //! | A hold | Its uncommitted messages are copied too, or else limit the deletion (`limits::holds`) |
 //! | Any other group's uncommitted messages | Yield to age and, with `cleanFileForciblyEnable`, to the disk (in a browser, only to its reported usage), to producers and to the bridges of other topics (`limits::bridges`) |
 //! | Bridged messages that no one has read | The same, in a topic without a group |
@@ -17,6 +17,7 @@
 //! Invariants (DUR-9, DUR-11):
 //! - A held or deferred message is deleted only with `whenLogFull=dropOldest`, or on a replica whose disk is completely
 //!   full.
+//! - History is deleted early only if the broker would otherwise refuse sends, and can then accept them (DUR-13).
 //! - The broker that decides to delete a claimed message reports the loss.
 //! - Nothing that ends a claim is refused at the limit: commits, a holding group's dead letters, and deliveries of
 //!   deferred messages.
@@ -24,6 +25,7 @@
 mod deletion;
 #[cfg(not(target_family = "wasm"))]
 mod export;
+mod history;
 mod keep;
 mod pending;
 mod plan;
@@ -73,6 +75,10 @@ struct Run {
     is_mirrored: bool,
     /// The share of each topic that may keep records.
     shares: OrdMap<String, shares::Share>,
+    /// The topic table's count of changed retentions when the run began.
+    retention_changes: u64,
+    /// The effect of the run on history.
+    history: space::History,
     /// Whether the run deletes parts.
     has_drops: bool,
     /// Whether the run leaves segments that are due to the next one.

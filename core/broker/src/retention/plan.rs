@@ -1,23 +1,27 @@
 //! Decides which records of each topic survive a retention run.
 //!
 //! A topic keeps what its retention or a hold claims. Once any topic has a retention, the others claim their records for
-//! `fileReservedTime`. If space is short, the unclaimed records go first, and then the oldest ones of the largest topics.
+//! `fileReservedTime`. If space is short, `space` decides which of these claims yield.
 
+use skylark_core::config::WhenLogFull;
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
+use skylark_core::planted::{Bug, planted};
 use skylark_core::prelude::*;
+use skylark_core::record::TIMER_TOPIC;
+use skylark_core::record::delay::SCHEDULE_TOPIC;
 use skylark_core::retention::Reason;
-use skylark_core::topic_attributes::TopicPolicy;
+use skylark_core::topic_attributes::Retention;
 use skylark_store::Store;
-use skylark_store::kept::Part;
+use skylark_store::kept::{Part, queue_name};
 
 use super::Run;
 use super::scan::{Budget, Pause};
-use super::shares::{NOTHING, Share};
-use super::space::Space;
+use super::shares::{NOTHING, Previous, Share};
+use super::space::{History, Space};
 use crate::Broker;
 use crate::consume::source::Source;
-use crate::tables::Tables;
+use crate::topics::retention::Retentions;
 
 /// A queue whose oldest claimed record the plan has yet to find.
 #[derive(Debug)]
@@ -37,25 +41,6 @@ impl Run {
 }
 
 impl<S: Store> Broker<S> {
-    /// Returns the tables that a deletion may rely on.
-    fn committed_tables(&self) -> &Tables {
-        self.replication.committed_tables().unwrap_or(&self.tables)
-    }
-
-    fn reserved_ms(&self) -> i64 {
-        i64::from(self.config.retention.reserved_hours) * 3_600_000
-    }
-
-    /// Returns the default age limit in ms. The segments of a JavaScript broker do not expire.
-    pub(super) fn default_retention_ms(&self) -> i64 {
-        if cfg!(target_family = "wasm") { i64::MAX } else { self.reserved_ms() }
-    }
-
-    /// Returns whether a topic has asked to keep its messages for longer than the log does.
-    pub(super) fn is_history(&self, policy: &TopicPolicy) -> bool {
-        policy.has_retention() && policy.max_age_ms(self.default_retention_ms()) > self.reserved_ms()
-    }
-
     /// Lists the topics that may keep records, and returns the queues to read for them.
     pub(super) fn list_shares(&self, run: &mut Run) -> Vec<Probe> {
         let (topics, kept, is_deleting) = (&self.committed_tables().topics, self.log.kept(), run.limit > run.old_start);
@@ -74,16 +59,22 @@ impl<S: Store> Broker<S> {
         } else {
             run.plan.for_age
         };
-        for topic in topics.after(None).take_while(|_| topics.has_retentions()) {
+        let has_retentions = topics.has_retentions() || self.tables.topics.has_retentions();
+        for topic in topics.after(None).take_while(|_| has_retentions) {
             let (name, policy) = (&topic.config.name, topic.policy);
             if self.is_system_topic(name) || !is_deleting && !run.shares.contains_key(name) {
                 continue;
             }
-            let age = policy.max_age_ms(self.default_retention_ms());
-            let old = kept.parts_of(name).take_while(|part| part.newest.0 < self.now.wall.0.saturating_sub(age));
-            let mut expired = old.last().map_or(LogPos(0), |part| part.id.to);
-            if by_age > run.old_start && age <= self.default_retention_ms() {
-                expired = expired.max(by_age);
+            let expired_by = |retention: Retention| {
+                let age = retention.max_age_ms(self.default_retention_ms());
+                let old = kept.parts_of(name).take_while(|part| part.newest.0 < self.now.wall.0.saturating_sub(age));
+                let expired = old.last().map_or(LogPos(0), |part| part.id.to);
+                if by_age > run.old_start && age <= self.default_retention_ms() { expired.max(by_age) } else { expired }
+            };
+            let Retentions { current, previous } = self.retentions_of(name);
+            let mut expired = expired_by(current);
+            if planted(Bug::ConsumedHistoryDeleted) && current.ms.is_some() && current != Retention::FOREVER {
+                expired = expired.max(self.consumed_parts_end(name));
             }
             // Moved lite messages keep their store times, so a search by time in their parent could skip newer ones.
             let can_search = is_deleting
@@ -102,22 +93,39 @@ impl<S: Store> Broker<S> {
                 Share {
                     floor,
                     expired,
-                    has_retention: policy.has_retention(),
-                    is_history: self.is_history(&policy),
+                    has_retention: current.is_set(),
+                    is_history: self.is_history(current),
+                    size_limit: current.bytes,
+                    previous: previous.map(|previous| Previous {
+                        expired: expired_by(previous),
+                        size_limit: previous.bytes,
+                        is_history: self.is_history(previous),
+                    }),
                     ..Share::default()
                 },
             );
         }
         for hold in self.active_holds() {
-            for topic in hold.topics.iter().filter(|topic| !self.is_system_topic(topic)) {
-                run.shares.entry(topic.clone()).or_insert_with(|| unclaimed.clone());
+            for topic in self.held_topics(hold).into_iter().filter(|topic| !self.is_system_topic(topic)) {
+                run.shares.entry(topic.into()).or_insert_with(|| unclaimed.clone());
                 for (source, end) in self.held_queues(topic) {
                     let held = Some((self.uncommitted_from(&hold.group, &source), end));
-                    probes.push(Probe { topic: topic.clone(), source, held });
+                    probes.push(Probe { topic: topic.into(), source, held });
                 }
             }
         }
         probes
+    }
+
+    /// Returns the end of a topic's parts if every group has committed them.
+    fn consumed_parts_end(&self, topic: &str) -> LogPos {
+        let (kept, start) = (self.log.kept(), self.log.start());
+        let is_consumed = self.tables.offsets.groups_of_topic(topic).all(|group| {
+            self.held_queues(topic).iter().all(|(source, _)| {
+                self.committed_in(group, source) >= kept.offset_before(&queue_name(topic, source.queue_id()), start)
+            })
+        });
+        if is_consumed { start } else { LogPos(0) }
     }
 
     /// Runs one step of the plan. Returns `Ok` when every share has its floor.
@@ -157,7 +165,7 @@ impl<S: Store> Broker<S> {
             }
             probes.pop();
         }
-        let has_claims = run.shares.values().any(|share| share.floor.min(share.held.unwrap_or(NOTHING)) < run.limit);
+        let has_claims = run.shares.values().any(|share| share.has_claim(run.limit));
         if !has_claims && self.log.kept().is_empty() {
             run.shares.clear();
             return Ok(());
@@ -167,14 +175,17 @@ impl<S: Store> Broker<S> {
         }
         self.check_copy_space();
         // A segment is deleted only after its copy, so a run copies at most about one segment.
-        let (mut shares, segment) = (self.divide_space(run), self.log.segment_size());
+        let ((mut shares, mut history), segment) = (self.divide_space(run), self.log.segment_size());
         let copied: u64 =
             shares.values().filter(|share| share.floor < run.limit && !share.is_blocking).map(|share| share.due).sum();
         if run.limit > run.old_start.plus(segment) && (copied > segment || self.retention.missing_bytes > 0) {
             (run.limit, run.is_partial) = (run.old_start.plus(segment), true);
-            shares = self.divide_space(run);
+            (shares, history) = self.divide_space(run);
         }
-        run.shares = shares;
+        if history == History::Yields {
+            self.log.delay_sends();
+        }
+        (run.shares, run.history) = (shares, history);
         run.has_drops = self.dropped_parts(run).count() > 0;
         Ok(())
     }
@@ -191,7 +202,8 @@ impl<S: Store> Broker<S> {
     }
 
     /// Returns the shares of a run with their final floors.
-    fn divide_space(&self, run: &Run) -> OrdMap<String, Share> {
+    fn divide_space(&self, run: &Run) -> (OrdMap<String, Share>, History) {
+        let (newest, over_cap) = self.log.cap_shortage();
         let space = Space {
             plan: &run.plan,
             old_start: run.old_start,
@@ -202,7 +214,11 @@ impl<S: Store> Broker<S> {
             kept: self.log.kept(),
             released: self.log.released(),
             topic_bytes: &|name, range| Some(self.log.topic_bytes_in(self.log.queues().topic_key(name)?, range)),
-            size_limit: &|name| self.committed_tables().topics.get(name)?.policy.reserve_bytes,
+            newest,
+            over_cap: if run.plan.for_cap > run.old_start { over_cap } else { 0 },
+            pending_bytes: self.pending_bytes(TIMER_TOPIC) + self.pending_bytes(SCHEDULE_TOPIC),
+            is_slave: self.is_slave() && !self.is_raft_node(),
+            keeps_history: self.config.when_log_full == WhenLogFull::KeepHistory,
             has_retentions: self.tables.topics.has_retentions(),
             max_log_bytes: self.config.max_log_bytes,
             clean_forcibly: self.config.retention.clean_forcibly,

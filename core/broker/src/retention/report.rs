@@ -5,9 +5,10 @@ use crate::{Broker, HandlerResult};
 use skylark_core::ids::{Call, QueueOffset};
 use skylark_core::prelude::*;
 use skylark_core::time::Unix;
+use skylark_core::topic_attributes::{Recovery, Retention};
 use skylark_core::wire::body::drain::MOVED_QUEUE;
 use skylark_core::wire::body::storage::{
-    FOREVER_HOURS, LOG_LIMIT, REPLICA_INCOMPLETE, REPLICA_UNSUPPORTED, SYSTEM_TOPIC, TopicStorage,
+    FOREVER_HOURS, LOG_LIMIT, REPLICA_INCOMPLETE, REPLICA_UNSUPPORTED, RETENTION_UNKNOWN, SYSTEM_TOPIC, TopicStorage,
 };
 use skylark_core::wire::reply::Reply;
 use skylark_store::consume_queue::TopicKey;
@@ -60,6 +61,8 @@ impl<S: Store> Broker<S> {
         let max_log_bytes = Some(self.config.max_log_bytes).filter(|bytes| *bytes > 0);
         let problem = if self.is_system_topic(name) {
             Some(SYSTEM_TOPIC)
+        } else if policy.recovery == Some(Recovery::UNKNOWN) {
+            Some(RETENTION_UNKNOWN)
         } else if !self.replicas_can_keep() {
             Some(if self.log.kept().is_empty() { REPLICA_UNSUPPORTED } else { REPLICA_INCOMPLETE })
         } else {
@@ -67,21 +70,28 @@ impl<S: Store> Broker<S> {
         };
         let can_keep = !matches!(problem, Some(SYSTEM_TOPIC | REPLICA_UNSUPPORTED));
         let default_ms = self.default_retention_ms();
-        let age_ms = policy.max_age_ms(default_ms).min(if can_keep { i64::MAX } else { default_ms });
+        let retention = if policy.has_retention() { policy.retention() } else { self.retentions_of(name).current };
+        let age_ms = retention.max_age_ms(default_ms).min(if can_keep { i64::MAX } else { default_ms });
         let covers_topic = |held: &String| held.split('/').next() == Some(name);
-        let holds = self.active_holds().filter(|hold| hold.topics.iter().any(covers_topic));
+        let holds =
+            self.active_holds().filter(|hold| hold.topics.iter().any(covers_topic) || self.is_held_by(hold, name));
         let moved = self.is_moved_queue(name, MOVED_QUEUE).then(|| self.log.queues().bounds(*key, MOVED_QUEUE));
         TopicStorage {
             bytes: self.log.stored_bytes(*key),
+            default_retention_ms: Some(Retention::default().max_age_ms(default_ms)),
+            recoverable_until: policy.recovery.filter(|it| *it != Recovery::UNKNOWN).map(|recovery| recovery.until),
             holds: holds.map(|hold| hold.group.clone()).collect(),
             kept_bytes,
             max_log_bytes,
             moved_messages: moved.map(|bounds| bounds.max - bounds.min).filter(|count| *count > 0),
+            now: Some(self.now.wall.0),
             oldest_stored_at: oldest.map(|at| at.0),
-            is_own_retention: can_keep && policy.has_retention() || policy.reserve_ms == Some(age_ms),
-            retention_bytes: policy.reserve_bytes.filter(|_| can_keep),
+            is_own_retention: can_keep && retention.is_set() || policy.reserve_ms == Some(age_ms),
+            retention_bytes: retention.bytes.filter(|_| can_keep),
             retention_ms: Some(age_ms).filter(|ms| *ms < FOREVER_HOURS * 3_600_000),
-            retention_problem: problem.filter(|_| policy.has_retention() || kept_bytes > 0).map(String::from),
+            retention_problem: problem
+                .filter(|_| policy.has_retention() || policy.recovery.is_some() || kept_bytes > 0)
+                .map(String::from),
         }
     }
 }

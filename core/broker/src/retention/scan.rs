@@ -14,6 +14,7 @@ use skylark_store::consume_queue::CqUnit;
 use skylark_store::{CacheMiss, Store};
 
 use super::shares::{NOTHING, Share};
+use super::space::History;
 use super::{Head, Run, Stage};
 use crate::Broker;
 use crate::consume::source::Source;
@@ -90,12 +91,14 @@ impl<S: Store> Broker<S> {
             _ if plan.disk_reason == Reason::Leader => plan.target(),
             WhenLogFull::DropOldest => plan.needed().min(self.segment_start(self.log.end())),
             // A slave that cannot append stops replicating, and its master still has the messages.
-            WhenLogFull::Refuse if self.is_slave() && !self.is_raft_node() => plan.needed_to_append,
-            WhenLogFull::Refuse => LogPos(0),
+            _ if self.is_slave() && !self.is_raft_node() => plan.needed_to_append,
+            WhenLogFull::Refuse | WhenLogFull::KeepHistory => LogPos(0),
         };
         let mut run = Run {
             is_mirrored,
             shares: OrdMap::new(),
+            retention_changes: self.tables.topics.retention_changes,
+            history: History::Stays,
             has_drops: false,
             is_partial: false,
             stage: Stage::Starting,
@@ -129,6 +132,14 @@ impl<S: Store> Broker<S> {
     /// Lists the queues that the scan must read. A run that deletes nothing still measures the holds.
     pub(super) fn list_claims(&self, run: &mut Run) -> Result<(), Pause> {
         let (offsets, queues) = (&self.tables.offsets, self.log.queues());
+        if let History::Blocks(topic) = &run.history
+            && let Some(key) = queues.topic_key(topic)
+        {
+            let claim = Claim { group: String::new(), topic: topic.clone(), is_hold: false, is_history: true };
+            let queue = Some((Source::Queue(key, 0), 0));
+            run.blocker = Some(Blocker { at: run.old_start, claim, queue, is_released: false, is_at_start: true });
+            run.limit = run.old_start;
+        }
         let is_deciding = (run.limit > run.old_start || run.has_drops) && run.plan.disk_reason != Reason::Leader;
         let has_groups = is_deciding && self.can_lose(run);
         // A group can lag in millions of lite topics, so select them by the time of their oldest unconsumed message.
@@ -143,7 +154,7 @@ impl<S: Store> Broker<S> {
         let is_forced = has_groups && run.reason() == Reason::Forced;
         let is_early = is_forced || has_groups && run.plan.for_cap > run.old_start;
         // A slave that deletes before its master can drop history, which a promotion must report.
-        if is_early || is_deciding && !has_groups && !run.is_mirrored {
+        if is_deciding && !run.is_mirrored {
             self.list_histories(run);
         }
         let may_lose = |topic: &str| run.shares.get(topic).is_none_or(|share| share.floor > LogPos(0));
@@ -182,13 +193,13 @@ impl<S: Store> Broker<S> {
             }
         }
         for topic in self.tables.topics.iter().take_while(|_| has_groups && !is_forced).map(|topic| &*topic.name) {
-            if let Some(group) = self.retry_group_without_offset(topic) {
+            if let Some(group) = self.retry_group_without_offset(topic).filter(|group| !self.has_hold(group, topic)) {
                 add(group, topic, false, self.held_queues(topic));
             }
         }
         // The scan starts with the last head, so an error names a hold rather than another group in the same segment.
         for hold in self.active_holds() {
-            for topic in &hold.topics {
+            for topic in self.held_topics(hold) {
                 add(&hold.group, topic, true, self.held_queues(topic));
             }
         }
@@ -225,7 +236,7 @@ impl<S: Store> Broker<S> {
         for topic in topics.after(None).take_while(|_| topics.has_retentions()) {
             let (name, key) = (&topic.config.name, topic.key);
             // A slave without kept records has no shares, and keeps nothing.
-            let is_dropped = || is_slave && self.is_history(&topic.policy) && !self.is_system_topic(name);
+            let is_dropped = || is_slave && self.is_history(topic.policy.retention()) && !self.is_system_topic(name);
             if run.shares.get(name).map_or_else(is_dropped, Share::loses_history) {
                 let claim = run.claims.len();
                 run.heads.extend((0..self.log.queues().queue_count(key)).map(|id| Head {

@@ -20,14 +20,55 @@ pub(super) struct Share {
     pub has_retention: bool,
     /// Whether that retention asks for more than `fileReservedTime`.
     pub is_history: bool,
-    /// Whether the topic exceeds its `reserve.bytes`.
+    /// The topic's `reserve.bytes`, and whether it exceeds them.
+    pub size_limit: Option<u64>,
     pub is_oversized: bool,
+    pub previous: Option<Previous>,
+    /// Whether the run deletes records that are in their recovery period.
+    pub loses_recoverable: bool,
     /// The topic's bytes in the segments that the run deletes, and in later ones.
     pub due: u64,
     pub later: u64,
 }
 
+/// A retention that is in its recovery period.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Previous {
+    /// The records below this position are beyond its age limit.
+    pub expired: LogPos,
+    pub size_limit: Option<u64>,
+    pub is_history: bool,
+}
+
+/// A class of records. If space is short, the classes yield in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Class {
+    /// The records of topics without history, beyond the size of a quiet topic.
+    Busy,
+    /// The records that only a shortened retention protects.
+    Recoverable,
+    History,
+    /// The rest of the topics without history.
+    Quiet,
+}
+
 impl Share {
+    /// Returns the position below which the surviving records are of `class`, if any can be. Held ones are in no class.
+    pub(super) fn end_of(&self, class: Class) -> Option<LogPos> {
+        let was_history = self.previous.is_some_and(|previous| previous.is_history);
+        match class {
+            Class::Busy | Class::Quiet => (!self.is_history && !was_history).then_some(NOTHING),
+            Class::Recoverable if self.is_history => self.previous.map(|_| self.expired),
+            Class::Recoverable => was_history.then_some(NOTHING),
+            Class::History => self.is_history.then_some(NOTHING),
+        }
+    }
+
+    /// Returns whether the topic may keep a record below `limit`, before the space is divided.
+    pub(super) fn has_claim(&self, limit: LogPos) -> bool {
+        self.floor.min(self.held.unwrap_or(NOTHING)).min(self.previous.map_or(NOTHING, |it| it.expired)) < limit
+    }
+
     /// Returns whether the topic gives up records that its own, longer retention still covers.
     pub(super) fn loses_history(&self) -> bool {
         self.is_history && self.floor > self.expired

@@ -9,7 +9,7 @@ use skylark_core::retention::Reason;
 use skylark_core::wire::names::RESEND_LOG;
 use skylark_store::kept::Kept;
 
-use super::shares::{NOTHING, Share, level};
+use super::shares::{Class, NOTHING, Share, level};
 use crate::deferred::HOLDING_TOPICS;
 use crate::log::PlannedDeletion;
 use crate::tables::topics::DLQ;
@@ -20,6 +20,19 @@ const MAX_HELD_PERCENT: u64 = 75;
 const MIN_DEAD_PERCENT: u64 = 25;
 /// Maximum number of parts. Their list must fit in one message to a replica.
 const MAX_PARTS: usize = 400_000;
+
+/// The size of a quiet topic, and of all quiet topics together, in percent of the stored bytes.
+const QUIET_PERCENT: (u64, u64) = (1, 10);
+
+/// The effect of a division of the space on history.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum History {
+    Stays,
+    /// Sends need more than the busy topics can free, and continue after the run.
+    Yields,
+    /// Sends need the space, but `whenLogFull=keepHistory` refuses them. This topic has the largest history.
+    Blocks(String),
+}
 
 /// The store as one retention run finds it.
 pub(super) struct Space<'a> {
@@ -36,8 +49,15 @@ pub(super) struct Space<'a> {
     pub released: LogPos,
     /// Returns a topic's bytes in a range of the log, or `None` for a lite topic or an unknown one.
     pub topic_bytes: &'a dyn Fn(&str, Range<LogPos>) -> Option<u64>,
-    /// Returns a topic's `reserve.bytes`.
-    pub size_limit: &'a dyn Fn(&str) -> Option<u64>,
+    /// The start of the segment that sends need, which no run can free.
+    pub newest: LogPos,
+    /// The bytes to free before sends can fill that segment within `maxLogBytes`.
+    pub over_cap: u64,
+    /// The size of the undelivered delayed messages.
+    pub pending_bytes: u64,
+    /// Whether the broker is the slave of a master, which has the messages too.
+    pub is_slave: bool,
+    pub keeps_history: bool,
     /// Whether any topic has a retention of its own.
     pub has_retentions: bool,
     pub max_log_bytes: u64,
@@ -48,15 +68,18 @@ pub(super) struct Space<'a> {
 
 impl Space<'_> {
     /// Returns `shares` with their final floors.
-    pub fn divide(&self, mut shares: OrdMap<String, Share>) -> OrdMap<String, Share> {
+    pub fn divide(&self, mut shares: OrdMap<String, Share>) -> (OrdMap<String, Share>, History) {
         let (mut due, mut freed) = (0, 0);
         let mut held = Vec::new();
         for (name, share) in &mut shares {
             let bytes = |from: LogPos, to| (self.topic_bytes)(name, from..to).unwrap_or(0);
-            share.floor = share.floor.max(share.expired);
-            self.apply_size_limit(name, share, bytes(self.old_start, self.limit), bytes(self.limit, NOTHING));
+            let (oversized, is_oversized) = self.beyond_size(name, share.size_limit);
+            (share.floor, share.is_oversized) = (share.floor.max(share.expired).max(oversized), is_oversized);
             if share.has_retention {
                 share.expired = share.floor;
+            }
+            if let Some(previous) = share.previous {
+                share.floor = share.floor.min(previous.expired.max(self.beyond_size(name, previous.size_limit).0));
             }
             share.floor = share.floor.min(share.held.unwrap_or(NOTHING));
             let floor = share.floor;
@@ -71,19 +94,89 @@ impl Space<'_> {
         }
         self.limit_holds(&mut shares, &held);
         let reason = self.plan.reason(self.limit.max(self.old_start.plus(1)));
-        let mut needed = self.kept.part_count().saturating_sub(MAX_PARTS) as u64 * (4 << 20);
+        let over_parts = self.kept.part_count().saturating_sub(MAX_PARTS) as u64 * (4 << 20);
+        let mut needed = over_parts;
         if self.plan.target() > self.old_start && matches!(reason, Reason::Cap | Reason::Forced) {
             needed += due + self.plan.excess.saturating_sub(self.limit.0.saturating_sub(self.old_start.0));
         }
         freed += self.dead_bytes(&shares);
-        self.shrink_largest(&mut shares, needed.saturating_sub(freed), true);
+        let quiet = self.quiet_size(&shares);
+        let (history, classes, shortage) = self.weigh_history(&shares, quiet, over_parts);
+        let needed = if shortage > 0 { u64::MAX } else { needed.saturating_sub(freed) };
+        self.shrink(&mut shares, &[Class::Busy], needed, NOTHING, quiet);
+        self.shrink(&mut shares, classes, shortage, self.newest, 0);
         // Space for a copy is of no use while a hold keeps the segment.
         let is_blocked = shares.values().any(|share| share.is_blocking && share.held < Some(self.limit));
         if self.clean_forcibly && self.limit > self.old_start && !is_blocked {
-            self.shrink_largest(&mut shares, self.missing_bytes, false);
+            let missing = self.shrink(&mut shares, &[Class::Busy], self.missing_bytes, self.limit, quiet);
+            self.shrink(&mut shares, classes, missing, self.limit, 0);
         }
         self.keep_resend_log(&mut shares);
-        shares
+        (shares, history)
+    }
+
+    /// Returns the size down to which busy topics shrink before any other class yields.
+    fn quiet_size(&self, shares: &OrdMap<String, Share>) -> u64 {
+        let percent = if self.has_retentions { self.stored_bytes(self.log.end) / 100 } else { 0 };
+        let sizes = self.sizes(shares, Class::Busy, NOTHING);
+        level(&sizes, sizes.iter().sum::<u64>().saturating_sub(percent * QUIET_PERCENT.1))
+            .min(percent * QUIET_PERCENT.0)
+    }
+
+    /// Decides whether more than the busy topics must yield to keep sends going. Returns the further classes that may, and
+    /// the bytes to take from them.
+    fn weigh_history(
+        &self,
+        shares: &OrdMap<String, Share>,
+        quiet: u64,
+        over_parts: u64,
+    ) -> (History, &'static [Class], u64) {
+        let on_disk = match self.plan.over_threshold {
+            _ if self.plan.needed_to_send <= self.old_start || self.plan.for_disk <= self.old_start => 0,
+            0 => self.plan.excess,
+            bytes => bytes,
+        };
+        let required = on_disk.max(self.over_cap);
+        // A hold that keeps its segments stops the sends anyway.
+        if required + over_parts == 0 || shares.values().any(|share| share.is_blocking) {
+            return (History::Stays, &[], 0);
+        }
+        let total = |class| self.sizes(shares, class, self.newest).iter().sum::<u64>();
+        let surviving = shares.iter().map(|(name, share)| self.bytes_in(name, share.floor..self.newest, self.newest));
+        let busy: u64 =
+            self.sizes(shares, Class::Busy, self.newest).iter().map(|size| size.saturating_sub(quiet)).sum();
+        // Delayed messages may fill four fifths of the log.
+        let protected = surviving.sum::<u64>().saturating_sub(busy) + self.pending_bytes * 5 / 4;
+        let freeable = self.stored_bytes(self.newest).saturating_sub(protected);
+        let (recoverable, history) = (total(Class::Recoverable), total(Class::History));
+        // Another program's files can keep the disk full whatever the broker deletes.
+        let in_classes = total(Class::Quiet) + recoverable + history;
+        let is_futile =
+            (freeable + in_classes.saturating_sub(busy)).min(self.stored_bytes(self.newest)) < self.plan.over_threshold;
+        if is_futile && !self.is_slave && self.over_cap + over_parts == 0 {
+            return (History::Stays, &[], 0);
+        }
+        let required = if is_futile && !self.is_slave { self.over_cap } else { required };
+        let missing = required.saturating_sub(freeable).max(over_parts);
+        if self.keeps_history && !self.is_slave && history > 0 && missing > recoverable {
+            let sizes = shares.keys().zip(self.sizes(shares, Class::History, self.newest));
+            let largest = sizes.max_by_key(|(_, size)| *size).map(|(name, _)| name.clone());
+            return (History::Blocks(largest.unwrap_or_default()), &[], 0);
+        }
+        let classes: &[Class] = if self.keeps_history && !self.is_slave && history > 0 {
+            &[Class::Recoverable]
+        } else {
+            &[Class::Recoverable, Class::History, Class::Quiet]
+        };
+        // A run that frees less than its segment would first have to copy what the next run deletes.
+        let segment = self.segment.min(self.limit.0.saturating_sub(self.old_start.0));
+        let shortage = if missing > 0 { missing.max(segment.saturating_sub(freeable)) } else { 0 };
+        (if shortage > 0 && recoverable + history > 0 { History::Yields } else { History::Stays }, classes, shortage)
+    }
+
+    /// Returns the size of the kept records and of the log up to `end`.
+    fn stored_bytes(&self, end: LogPos) -> u64 {
+        end.min(self.log.end).0.saturating_sub(self.log.start.0) + self.kept.disk_bytes()
     }
 
     /// Returns the bytes in the later segments that no topic claims, such as those of a deleted topic. Later runs free them
@@ -112,27 +205,25 @@ impl Space<'_> {
         }
     }
 
-    /// Raises a topic's floor as far as it then still has its `reserve.bytes`.
-    fn apply_size_limit(&self, topic: &str, share: &mut Share, due: u64, later: u64) {
-        let Some(limit) = (self.size_limit)(topic) else {
-            return;
-        };
-        let mut size = due + later;
+    /// Returns the position below which a topic can lose its records and still have `limit` bytes, and whether it exceeds
+    /// them.
+    fn beyond_size(&self, topic: &str, limit: Option<u64>) -> (LogPos, bool) {
+        let Some(limit) = limit else { return (LogPos(0), false) };
+        let bytes = |range| (self.topic_bytes)(topic, range).unwrap_or(0);
+        let later = bytes(self.limit..NOTHING);
+        let (mut size, mut floor) = (bytes(self.old_start..self.limit) + later, LogPos(0));
         for part in self.kept.parts_of(topic).rev().filter(|part| part.id.to <= self.log.start) {
             if size >= limit {
-                share.floor = share.floor.max(part.id.to);
+                floor = floor.max(part.id.to);
             }
             size += part.record_bytes();
         }
-        share.is_oversized = size > limit;
-        if later >= limit {
-            share.floor = NOTHING;
-        }
+        (if later >= limit { NOTHING } else { floor }, size > limit)
     }
 
     /// Finds the holds that are too large to copy. They keep their segments, or yield with `whenLogFull=dropOldest`.
     fn limit_holds(&self, shares: &mut OrdMap<String, Share>, sizes: &[u64]) {
-        let mut allowed = (self.log.end.0 - self.log.start.0 + self.kept.disk_bytes()) * MAX_HELD_PERCENT / 100;
+        let mut allowed = self.stored_bytes(self.log.end) * MAX_HELD_PERCENT / 100;
         // The other topics must keep their part even after they have freed the next segment.
         if self.has_retentions {
             allowed = allowed.saturating_sub(self.segment).max(allowed / 4);
@@ -152,37 +243,63 @@ impl Space<'_> {
         }
     }
 
-    /// Frees about `bytes` from the oldest records of the largest topics. If it `can_wait`, the topics' later segments count
-    /// too, and later runs free those.
-    fn shrink_largest(&self, shares: &mut OrdMap<String, Share>, bytes: u64, can_wait: bool) {
-        if bytes == 0 {
-            return;
-        }
-        let size = |(name, share): (&String, &Share)| match share.held {
-            Some(at) if !share.is_blocking || !can_wait => {
-                self.kept_bytes(name, share.floor) - self.kept_bytes(name, at)
+    /// Frees about `bytes` from the oldest records of the largest topics, in one class after the other, and returns the bytes
+    /// that are still missing. The log counts up to `horizon`, and later runs free its later segments. No topic shrinks
+    /// below about `min_size`.
+    fn shrink(
+        &self,
+        shares: &mut OrdMap<String, Share>,
+        classes: &[Class],
+        mut bytes: u64,
+        horizon: LogPos,
+        min_size: u64,
+    ) -> u64 {
+        for class in classes {
+            if bytes == 0 {
+                break;
             }
-            _ if !can_wait && share.floor == NOTHING => 0,
-            _ => self.kept_bytes(name, share.floor) + share.due + if can_wait { share.later } else { 0 },
-        };
-        let sizes: Vec<u64> = shares.iter().map(size).collect();
-        let max = level(&sizes, bytes);
-        for ((name, share), size) in shares.iter_mut().zip(sizes) {
-            let (mut excess, mut has_parts) = (size.saturating_sub(max), false);
-            for part in self.kept.parts_in(name, share.floor..self.released) {
-                has_parts = excess == 0;
-                if has_parts {
-                    break;
+            let sizes = self.sizes(shares, *class, horizon);
+            let max = level(&sizes, bytes).max(min_size);
+            for ((name, share), size) in shares.iter_mut().zip(sizes) {
+                let Some(end) = share.end_of(*class).map(|end| end.min(share.held.unwrap_or(NOTHING))) else {
+                    continue;
+                };
+                let (before, mut excess, mut has_parts) = (share.floor, size.saturating_sub(max), false);
+                bytes = bytes.saturating_sub(excess);
+                let due = (self.topic_bytes)(name, before..end.min(self.limit)).unwrap_or(0);
+                for part in self.kept.parts_in(name, share.floor..self.released) {
+                    has_parts = excess == 0;
+                    if has_parts {
+                        break;
+                    }
+                    (share.floor, excess) = (part.id.to, excess.saturating_sub(part.id.disk_bytes()));
                 }
-                (share.floor, excess) = (part.id.to, excess.saturating_sub(part.id.disk_bytes()));
+                // A copy is not worth its cost for a topic that is nearly as large, unless it has asked for a retention.
+                let is_busy = horizon == NOTHING && !share.has_retention && size > (max / 2).max(min_size);
+                if !has_parts && (excess > due / 2 || is_busy) {
+                    share.floor = NOTHING;
+                }
+                share.floor = share.floor.min(end).max(before);
+                share.loses_recoverable |= *class == Class::Recoverable && share.floor > before;
             }
-            // A copy is not worth its cost for a topic that is nearly as large, unless it has asked for a retention.
-            let is_busy = can_wait && !share.has_retention && size > max / 2;
-            if !has_parts && (excess > share.due / 2 || is_busy) {
-                share.floor = NOTHING;
-            }
-            share.floor = share.floor.min(share.held.unwrap_or(NOTHING));
         }
+        bytes
+    }
+
+    /// Returns the bytes of `class` in each share, with the log up to `horizon`.
+    fn sizes(&self, shares: &OrdMap<String, Share>, class: Class, horizon: LogPos) -> Vec<u64> {
+        let size = |(name, share): (&String, &Share)| {
+            // A hold that keeps its segments counts as if it could shrink, so that no other topic yields in its place.
+            let held = share.held.filter(|_| !share.is_blocking || horizon != NOTHING).unwrap_or(NOTHING);
+            share.end_of(class).map_or(0, |end| self.bytes_in(name, share.floor..end.min(held), horizon))
+        };
+        shares.iter().map(size).collect()
+    }
+
+    /// Returns a topic's bytes in `range`, in its parts and in the log up to `horizon`.
+    fn bytes_in(&self, topic: &str, range: Range<LogPos>, horizon: LogPos) -> u64 {
+        let logged = (self.topic_bytes)(topic, range.start..range.end.min(horizon)).unwrap_or(0);
+        self.kept_bytes(topic, range.start).saturating_sub(self.kept_bytes(topic, range.end)) + logged
     }
 
     fn kept_bytes(&self, topic: &str, floor: LogPos) -> u64 {
@@ -192,6 +309,7 @@ impl Space<'_> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::shares::Previous;
     use super::*;
 
     /// Divides a log of ten segments of 1,000 bytes, whose oldest one must go. The topic `busy` has 90% of each segment, and
@@ -207,6 +325,7 @@ mod tests {
             needed_to_send: start,
             needed_to_append: start,
             excess: 1000,
+            over_threshold: 0,
             disk_reason: Reason::Disk,
         };
         let topic_bytes = |name: &str, range: Range<LogPos>| {
@@ -222,16 +341,20 @@ mod tests {
             kept: &Kept::default(),
             released: start,
             topic_bytes: &topic_bytes,
-            size_limit: &|_| None,
+            newest: LogPos(10_000),
+            over_cap: if reason == Reason::Cap { 1000 } else { 0 },
+            pending_bytes: 0,
+            is_slave: false,
+            keeps_history: false,
             has_retentions: true,
             max_log_bytes: 0,
             clean_forcibly: true,
             missing_bytes: 0,
         };
         change(&mut space);
-        let shares = space.divide(["busy", "quiet"].map(String::from).into_iter().zip(shares).collect());
+        let (shares, history) = space.divide(["busy", "quiet"].map(String::from).into_iter().zip(shares).collect());
         ["busy", "quiet"].map(|name| match &shares[name] {
-            share if share.is_blocking => "blocks",
+            share if share.is_blocking || history == History::Blocks(name.into()) => "blocks",
             share if share.floor < limit => "copies",
             _ => "loses",
         })
@@ -243,17 +366,32 @@ mod tests {
         let keeps = || Share { has_retention: true, ..Share::default() };
         let expired = || Share { expired: LogPos(1000), ..keeps() };
         let held = || Share { floor: NOTHING, held: Some(LogPos(0)), ..Share::default() };
-        let cases: [Case; 10] = [
+        let history = || Share { is_history: true, ..keeps() };
+        let small = || Share { size_limit: Some(500), ..keeps() };
+        let previous = Some(Previous { expired: LogPos(0), size_limit: None, is_history: true });
+        let shortened = || Share { previous, is_history: true, ..small() };
+        let only_topics: fn(&mut Space<'_>) = |it| {
+            it.topic_bytes = &|name, range| {
+                let percent = [("busy", 70), ("quiet", 30)].iter().find(|it| it.0 == name)?.1;
+                Some(range.end.0.min(10_000).saturating_sub(range.start.0) * percent / 100)
+            };
+        };
+        let cases: [Case; 15] = [
+            ("history beside a smaller topic", Reason::Cap, [history(), keeps()], only_topics, ["copies", "loses"]),
+            ("only history", Reason::Cap, [history(), history()], only_topics, ["loses", "copies"]),
+            ("keepHistory", Reason::Cap, [history(), history()], |it| it.keeps_history = true, ["blocks", "copies"]),
+            ("a recovery period", Reason::Time, [shortened(), keeps()], |_| {}, ["copies", "copies"]),
+            (
+                "a recovery period in a full log",
+                Reason::Cap,
+                [history(), shortened()],
+                only_topics,
+                ["copies", "loses"],
+            ),
             ("enough space", Reason::Time, [keeps(), keeps()], |_| {}, ["copies", "copies"]),
             ("an expired topic", Reason::Time, [keeps(), expired()], |_| {}, ["copies", "loses"]),
             ("a full log", Reason::Cap, [keeps(), keeps()], |_| {}, ["loses", "copies"]),
-            (
-                "a size limit",
-                Reason::Time,
-                [keeps(), keeps()],
-                |it| it.size_limit = &|_| Some(500),
-                ["loses", "copies"],
-            ),
+            ("a size limit", Reason::Time, [small(), small()], |_| {}, ["loses", "copies"]),
             ("a failed copy", Reason::Time, [keeps(), keeps()], |it| it.missing_bytes = 800, ["loses", "copies"]),
             (
                 "a failed copy without forced deletion",

@@ -53,6 +53,10 @@ pub struct Topic {
     changed_version: i64,
 }
 
+fn count_retention(policy: &TopicPolicy) -> usize {
+    usize::from(policy.has_retention() || policy.recovery.is_some())
+}
+
 /// The part of a topic's configuration that a send is checked against.
 #[derive(Clone, Copy, Debug)]
 pub struct SendRules {
@@ -102,8 +106,10 @@ pub struct Topics {
     by_change: OrdMap<i64, String>,
     /// The `reserve.time` of each topic that has one, in ms.
     reserve_times: OrdMap<TopicKey, i64>,
-    /// The number of topics with a `reserve.bytes`.
-    size_limits: usize,
+    /// The number of topics that have a retention or are in a recovery period.
+    retentions: usize,
+    /// The number of times that an existing topic's retention has changed.
+    pub retention_changes: u64,
     /// The key of a one-entry cache for [`Topics::for_send`]: the topic name that was last found. `cached` holds the
     /// result until the topic table changes.
     cached_name: String,
@@ -150,9 +156,9 @@ impl Topics {
         cfg!(not(target_family = "wasm")) && self.has_drain_topic
     }
 
-    /// Returns whether any topic has a retention of its own.
+    /// Returns whether any topic has a retention of its own, or is in the recovery period of one.
     pub fn has_retentions(&self) -> bool {
-        self.has_reserve_times() || self.size_limits > 0
+        self.retentions > 0
     }
 
     pub fn has_reserve_times(&self) -> bool {
@@ -229,12 +235,13 @@ impl Topics {
             Some(ms) => self.reserve_times.insert(key, ms),
             None => self.reserve_times.remove(&key),
         };
-        self.size_limits += usize::from(policy.reserve_bytes.is_some());
+        self.retentions += count_retention(&policy);
         self.has_drain_topic |= config.name == DRAIN_TOPIC;
         self.by_change.insert(changed_version, config.name.clone());
         if let Some(old) = self.table.insert(config.name.clone(), Topic { config, key, policy, changed_version }) {
             self.by_change.remove(&old.changed_version);
-            self.size_limits -= usize::from(old.policy.reserve_bytes.is_some());
+            self.retentions -= count_retention(&old.policy);
+            self.retention_changes += u64::from(old.policy.retention() != policy.retention());
         }
     }
 
@@ -244,7 +251,7 @@ impl Topics {
         self.cached = None;
         self.by_change.remove(&topic.changed_version);
         self.reserve_times.remove(&topic.key);
-        self.size_limits -= usize::from(topic.policy.reserve_bytes.is_some());
+        self.retentions -= count_retention(&topic.policy);
         self.version.counter += 1;
         self.version.timestamp = wall.0;
         Some(topic.key)

@@ -3,7 +3,9 @@
 use super::light::{ANN, BOB, MINUTE, queue, set_topic};
 use super::*;
 use skylark_core::ids::LogPos;
+use skylark_core::retention::RetentionPolicy;
 use skylark_core::wire::body::GroupConfig;
+use skylark_core::wire::body::storage::PREVIOUS_RETENTION;
 use skylark_core::wire::request::{Admin, Body, Group, QueryMessage};
 use skylark_store::StoreError;
 use skylark_store::kept::{Header, KeptWrite};
@@ -146,13 +148,131 @@ fn the_largest_topic_loses_its_oldest_messages_and_the_loss_is_reported() {
 }
 
 #[test]
-fn a_nearly_full_disk_takes_kept_records_when_no_segment_is_left() {
+fn history_outranks_smaller_busy_topics() {
+    let mut world = capped(&[MONTH]);
+    world.send_with("plain", "a", &[]);
+    for _ in 0..45 {
+        world.send_large("T", 2);
+        (0..6).for_each(|n| world.send_large(&format!("busy{n}"), 2));
+    }
+    assert_eq!((world.min_max("T"), world.read("plain", 0), world.losses()), ((0, 90), "0:a".into(), vec![]));
+    assert!(world.broker.log.size() + world.broker.log.kept().disk_bytes() <= CAP);
+    let (bytes, limit) = world.broker.history_space().expect("the space of the history");
+    assert_eq!((bytes * 10 / limit, limit), (8, CAP - (1 << 20)));
+}
+
+#[test]
+fn history_yields_to_the_disk_only_if_that_keeps_sends_going() {
     let mut world = World::with_topic(BrokerConfig::default(), &[MONTH]);
+    world.send_large("T", 1400);
+    world.send_with("plain", "a", &[]);
+    world.send_large("T", 20);
+    // The history takes 7% of the disk, and sends resume at 85%.
+    for used in [88, 95] {
+        (0..10).for_each(|_| world.run_retention(0, used));
+        assert_eq!((world.min_max("T"), world.losses()), ((0, 1420), vec![]), "{used}%");
+    }
+    assert!(world.offer_message("T", &[]).is_err());
+    world.run_retention(0, 91);
+    assert!((1200..1400).contains(&world.min_max("T").0), "{:?}", world.min_max("T"));
+    assert_eq!((world.min_max("plain"), world.losses().len()), ((0, 1), 1));
+}
+
+#[test]
+fn keep_history_refuses_sends_until_a_retention_is_lowered() {
+    let mut world = capped(&[MONTH]);
+    world.broker.config.when_log_full = WhenLogFull::KeepHistory;
+    let refusal = (0..200).find_map(|_| world.offer_message("T", &[]).err()).expect("a refusal");
+    assert!(refusal.remark.contains("of which [T] is the largest; raise maxLogBytes"), "{}", refusal.remark);
+    assert!(world.broker.retention.is_refusing && world.min_max("T").1 >= 100);
+    assert_eq!((world.min_max("T").0, world.losses()), (0, vec![]));
+    world.request(set_topic("T", &[("reserve.bytes", "1000000")]));
+    world.send_large("T", 200);
+    assert_eq!((world.broker.retention.is_refusing, world.losses()), (false, vec![]));
+}
+
+#[test]
+fn a_shortened_retention_is_recoverable_for_a_day() {
+    let config = || BrokerConfig {
+        retention: RetentionPolicy { reserved_hours: 1, ..RetentionPolicy::default() },
+        ..BrokerConfig::default()
+    };
+    for change in [("reserve.time", "2"), ("reserve.time", "-1"), ("reserve.bytes", "1")] {
+        for (hours, is_skipped, is_recovered) in [(23, false, true), (25, false, false), (0, true, false)] {
+            let mut world = World::with_topic(config(), &[MONTH]);
+            world.send_large("T", 25);
+            world.send_large("clicks", 40);
+            world.skip_wall(100 * 60 * MINUTE);
+            world.run_retention(100, 80);
+            world.request(set_topic("T", &[change]));
+            if is_skipped {
+                world.request(set_topic("T", &[(PREVIOUS_RETENTION, "")]));
+            }
+            world.skip_wall(hours * 60 * MINUTE);
+            world.run_retention(100, 80);
+            let ended = ServerEvent::RecoveryEnded { topic: "T".into(), is_for_space: false };
+            assert_eq!(world.events.contains(&ended), !is_recovered, "{change:?} after {hours} h");
+            world.request(set_topic("T", &[MONTH, ("reserve.bytes", "-1")]));
+            assert_eq!(world.min_max("T").0 == 0, is_recovered, "{change:?} after {hours} h");
+            assert_eq!(world.broker.tables.topics.get("T").expect("the topic").policy.recovery, None);
+        }
+    }
+}
+
+#[test]
+fn a_retention_that_is_set_during_a_run_applies_to_it() {
+    let mut world = World::with_topic(BrokerConfig::default(), &[]);
+    world.request(set_topic("U", &[MONTH]));
+    world.send_with("U", "a", &[]);
     world.send_large("T", 30);
+    world.skip_wall(100 * 60 * MINUTE);
+    world.hold = |request| matches!(request, StoreRequest::MeasureUsage { .. } | StoreRequest::Kept(KeptWrite::Put(_)));
+    world.advance(MINUTE);
+    world.complete_measurement(100, 80);
+    let write = world.held.pop().expect("the copy of U");
+    world.request(set_topic("T", &[MONTH]));
+    world.hold = |request| matches!(request, StoreRequest::MeasureUsage { .. });
+    let completion = world.broker.log.store_mut().execute(write);
+    world.broker.handle_store_completion(world.now, completion);
     world.run_retention(100, 80);
-    assert_eq!((world.first_segment(), world.min_max("T")), (1, (0, 30)));
-    world.run_retention(0, 89);
-    assert_eq!((world.min_max("T"), world.losses().len()), ((20, 30), 1));
+    assert_eq!((world.first_segment(), world.min_max("T"), world.min_max("U")), (1, (0, 30), (0, 1)));
+}
+
+#[test]
+fn a_topic_whose_table_is_lost_keeps_its_messages() {
+    let mut world = capped(&[MONTH]);
+    world.send_with("T", "a", &[]);
+    world.flood();
+    world.broker.tables.topics.remove(world.now.wall, "T");
+    world.broker.create_system_topics(world.now);
+    world.skip_wall(1000 * 60 * MINUTE);
+    world.flood();
+    assert_eq!(world.read("T", 0), "0:a");
+    world.request(set_topic("T", &[("reserve.time", "-1")]));
+    world.skip_wall(25 * 60 * MINUTE);
+    world.flood();
+    assert_eq!(world.min_max("T"), (1, 1));
+}
+
+#[test]
+fn retries_inherit_holds_and_they_and_dead_letters_inherit_history() {
+    let names = ["%RETRY%G", "%RETRY%G_T", "%DLQ%G", "%RETRY%G_U", "%DLQ%H"];
+    for (is_held, expected) in [(true, [0, 0, 1, 1, 1]), (false, [0, 0, 0, 1, 1])] {
+        let mut world = World::with_topic(BrokerConfig::default(), if is_held { &[] } else { &[MONTH] });
+        let attributes = Vec::from_iter(is_held.then(|| ("+retention.hold".into(), "T".into())));
+        let config = GroupConfig { attributes, ..GroupConfig::new("G") };
+        world.request(Request::Group(Group::Update { config: Body(&config.encode()) }));
+        for name in names {
+            world.send_with(name, "a", &[]);
+        }
+        for name in ["T", "%RETRY%G_T", "%RETRY%G_U"] {
+            world.commit_in(name, 0);
+        }
+        world.send_large("clicks", 50);
+        world.skip_wall(100 * 60 * MINUTE);
+        world.run_retention(100, 80);
+        assert_eq!(names.map(|name| world.min_max(name).0), expected, "held: {is_held}");
+    }
 }
 
 #[test]

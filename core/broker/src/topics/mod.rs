@@ -1,12 +1,15 @@
 //! Creates, updates and deletes topics, for admin requests, automatic creation, replicas and the catalog alike.
 
 mod delete;
+pub mod retention;
 
 use skylark_core::ordered::OrdMap;
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::prelude::*;
 use skylark_core::record::raft_marker::RAFT_TOPIC;
 use skylark_core::time::Now;
+use skylark_core::topic_attributes::{Recovery, set_recovery};
+use skylark_core::wire::body::catalog::Kind;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::READER_GROUP;
 use skylark_core::wire::reply::Refusal;
@@ -85,7 +88,14 @@ impl<S: Store> Broker<S> {
         for (topic, count, perm) in stored_topics.chain(system.into_iter().flatten()) {
             if self.tables.topics.get(&topic).is_none() {
                 let key = self.log.topic(&topic);
-                self.tables.topics.set(now.wall, plain_config(&topic, count, perm), key);
+                let mut config = plain_config(&topic, count, perm);
+                // The lost table had the reason for the kept messages, unless the catalog restores it.
+                if self.log.kept().parts_of(&topic).next().is_some()
+                    && self.tables.catalog.get(Kind::Topic, &topic).is_none()
+                {
+                    set_recovery(&mut config.attributes, Some(Recovery::UNKNOWN));
+                }
+                self.tables.topics.set(now.wall, config, key);
             }
         }
     }
@@ -107,7 +117,8 @@ impl<S: Store> Broker<S> {
     }
 
     /// Creates or updates a topic and registers the change with the NameServers.
-    pub(crate) fn set_topic(&mut self, now: Now, config: TopicConfig) {
+    pub(crate) fn set_topic(&mut self, now: Now, mut config: TopicConfig) {
+        self.update_recovery(now, &mut config);
         let (name, is_new) = (config.name.clone(), self.tables.topics.get(&config.name).is_none());
         self.report_unreadable_queues(&config);
         let key = self.log.topic(&name);

@@ -73,9 +73,10 @@ impl Loss {
                 ("the retention time ended", "run the group's consumers, delete the group, or raise fileReservedTime")
             }
             Some(LossCause::Disk) => ("the disk was nearly full", "free disk space"),
-            Some(LossCause::Cap) if self.is_history.is_some() => {
-                ("the log reached maxLogBytes", "raise maxLogBytes, or lower the topic's retention")
-            }
+            Some(LossCause::Cap) if self.is_history.is_some() => (
+                "the log reached maxLogBytes",
+                "raise maxLogBytes, or set whenLogFull=keepHistory to refuse sends instead",
+            ),
             Some(LossCause::Cap) => ("the log reached maxLogBytes", "consume sooner, or raise maxLogBytes"),
             Some(LossCause::Expiry) => ("they expired", "consume sooner, or raise the topic's retention or expiration"),
             Some(LossCause::Promotion) => (

@@ -57,7 +57,8 @@ const ABSENT_REMARK: &str = ". These brokers had the topic and are down: ";
 
 /// Returns whether a topic attribute records one broker's state, so that tools must neither copy nor compare it.
 pub fn is_state_attribute(name: &str, value: &str) -> bool {
-    name == LITE_SINCE || name == REPLACED_BROKERS || name == KEYS_MOVING && value != PAUSED
+    [LITE_SINCE, REPLACED_BROKERS, super::storage::PREVIOUS_RETENTION].contains(&name)
+        || name == KEYS_MOVING && value != PAUSED
 }
 
 /// Returns the brokers that share a topic's sharding keys, sorted by name, each with its number of write queues. The list

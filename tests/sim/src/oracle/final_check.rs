@@ -15,6 +15,7 @@ impl Oracle {
         brokers.all(|broker| self.probed.contains(&broker) || self.draining == Some(broker))
             && self.unaccounted().is_none()
             && self.unread().is_none()
+            && self.unreported_history().is_none()
             && !self.has_unverified_settings()
     }
 
@@ -49,6 +50,9 @@ impl Oracle {
         }
         if let Some((queue_pos, number)) = self.unread() {
             return Err(("DUR-2", format!("message {number} at {queue_pos:?} is no longer readable")));
+        }
+        if let Some(description) = self.unreported_history() {
+            return Err(("DUR-13", description));
         }
         let mut last: Option<QueuePosition> = None;
         for queue_pos in self.audit.keys() {

@@ -1,51 +1,122 @@
-//! A topic that keeps its messages forever loses none to retention while the disks have space (DUR-13).
+//! A topic keeps its messages for its retention. It loses them earlier only to a full disk, and with a report (DUR-13).
+//!
+//! The retentions come from the operator's acknowledged requests. Every age limit outlasts a simulation.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use skylark_core::retention::RetentionPolicy;
+use skylark_core::topic_attributes::Retention;
+use skylark_core::wire::body::losses::{Loss, LossCause};
 use skylark_store::{StoreCompletion, StoreError};
 
-use super::Oracle;
+use super::{CheckResult, Oracle};
+use crate::workload::topic_name;
+
+/// The ID of the operator's first request that sets a retention.
+pub const FIRST_RETENTION_REQUEST: i32 = 1 << 30;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct History {
-    /// The topics that had an unlimited retention at every deletion so far, or `None` before the first one.
-    topics: Option<BTreeSet<String>>,
+    /// The retention of each topic, and the log position from which it applies.
+    topics: BTreeMap<String, (Retention, u64)>,
+    /// The topic and the retention of each request that awaits its response.
+    requests: BTreeMap<i32, (String, Retention)>,
+    request_count: i32,
+    /// The highest position up to which a node has started to delete the log.
+    pub deleted_end: u64,
+    /// Whether a disk has been too full to accept sends.
+    was_short: bool,
+    /// The number of messages of each topic's history that were reported as lost. It is `u64::MAX` after "at least".
+    reported: BTreeMap<String, u64>,
 }
 
 impl Oracle {
-    /// Records the topics with an unlimited retention in the table of a node that deletes segments or replaces a master.
-    pub fn on_retentions(&mut self, broker: usize, unlimited: &BTreeSet<String>) {
-        let topics = self.broker(broker).history.topics.get_or_insert_with(|| unlimited.clone());
-        topics.retain(|topic| unlimited.contains(topic));
+    /// Records a request that sets a retention, and returns its ID.
+    pub fn on_retention_request(&mut self, broker: usize, topic: &str, retention: Retention) -> i32 {
+        let history = &mut self.broker(broker).history;
+        history.request_count += 1;
+        history.topics.retain(|name, (old, _)| name != topic || *old == retention);
+        history.requests.retain(|_, (name, old)| name != topic || *old == retention);
+        history.requests.insert(FIRST_RETENTION_REQUEST + history.request_count, (topic.into(), retention));
+        FIRST_RETENTION_REQUEST + history.request_count
     }
 
-    /// Ends the guarantee for a broker once one of its disks is short of space.
+    pub fn on_retention_acked(&mut self, broker: usize, id: i32) {
+        let history = &mut self.broker(broker).history;
+        if let Some((topic, retention)) = history.requests.remove(&id).filter(|(_, retention)| retention.is_set()) {
+            history.topics.entry(topic).or_insert((retention, history.deleted_end));
+        }
+    }
+
+    /// Forgets the retentions that a deletion of their topic, or a store from before their requests, has removed.
+    pub fn forget_retentions(&mut self, broker: usize, is_lost: &dyn Fn(&str, Retention) -> bool) {
+        let history = &mut self.broker(broker).history;
+        history.topics.retain(|topic, (retention, _)| !is_lost(topic, *retention));
+        history.requests.retain(|_, (topic, retention)| !is_lost(topic, *retention));
+    }
+
     pub fn on_space(&mut self, broker: usize, completion: &StoreCompletion) {
-        let is_short = match completion {
+        self.broker(broker).history.was_short |= match completion {
             StoreCompletion::Measured { usage, .. } => {
-                usage.log.is_some_and(|disk| disk.used_percent() > RetentionPolicy::default().forced)
+                usage.log.is_some_and(|disk| disk.used_percent() > RetentionPolicy::default().warning)
             }
             other => matches!(other, StoreCompletion::Stored { result: Err(StoreError::Full), .. }),
         };
-        if is_short {
-            self.on_retentions(broker, &BTreeSet::new());
-        }
     }
 
     /// Counts the shortages of a slave's disk once that disk is the master's.
     pub fn on_promotion(&mut self, broker: usize, slave: usize) {
         self.ledger.promoted.insert(broker);
-        if let Some(topics) = self.broker(slave).history.topics.take() {
-            self.on_retentions(broker, &topics);
-        }
+        self.broker(broker).history.was_short |= std::mem::take(&mut self.broker(slave).history.was_short);
     }
 
-    /// Returns whether retention is no excuse for a missing message of `topic`.
-    pub fn keeps_forever(&self, broker: usize, topic: &str) -> bool {
-        self.brokers
-            .get(&broker)
-            .and_then(|broker| broker.history.topics.as_ref())
-            .is_some_and(|topics| topics.contains(topic))
+    pub fn on_history_lost(&mut self, broker: usize, loss: &Loss) -> CheckResult {
+        let history = &mut self.broker(broker).history;
+        let is_promotion = loss.cause == LossCause::Promotion.name();
+        let count = history.reported.entry(loss.topic.clone()).or_default();
+        *count = if loss.is_minimum.is_some() || is_promotion {
+            u64::MAX
+        } else {
+            count.saturating_add(loss.messages as u64)
+        };
+        if history.was_short || is_promotion {
+            return Ok(());
+        }
+        Err(("DUR-13", format!("broker {broker} {loss}, although its disk had space for sends")))
+    }
+
+    /// Returns whether retention is no excuse for a missing message of `topic` at `position`.
+    pub fn must_keep(&self, broker: usize, topic: &str, position: u64) -> bool {
+        let Some(History { topics, reported, was_short, .. }) = self.brokers.get(&broker).map(|it| &it.history) else {
+            return false;
+        };
+        let is_covered =
+            topics.get(topic).is_some_and(|(retention, from)| retention.bytes.is_none() && position >= *from);
+        is_covered && !was_short && !reported.contains_key(topic)
+    }
+
+    /// Describes a topic that lacks more messages of its retention than its broker has reported.
+    pub(super) fn unreported_history(&self) -> Option<String> {
+        let mut all =
+            self.brokers.iter().flat_map(|(broker, state)| (0..self.topics).map(move |topic| (*broker, state, topic)));
+        all.find_map(|(broker, state, topic)| {
+            let name = topic_name(topic);
+            let (retention, from) = state.history.topics.get(&name).filter(|_| self.draining != Some(broker))?;
+            let from = retention.bytes.map_or(0, |bytes| self.ledger.start_of_newest(broker, &name, bytes)).max(*from);
+            let missing = self.seen.iter().filter(|(at, seen)| {
+                (at.broker, at.topic) == (broker, topic)
+                    && seen.position >= from
+                    && !self.audit.contains_key(at)
+                    && (seen.acked || !self.in_loss_window(**at))
+                    && !self.is_destroyed(**at, seen.position)
+            });
+            let (missing, reported) =
+                (missing.collect::<Vec<_>>(), state.history.reported.get(&name).copied().unwrap_or(0));
+            let (first, _) = missing.first().filter(|_| missing.len() as u64 > reported)?;
+            Some(format!(
+                "{name} lacks {} messages of {retention:?}, from {first:?} on, and {reported} were reported",
+                missing.len()
+            ))
+        })
     }
 }

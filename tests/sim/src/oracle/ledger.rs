@@ -80,6 +80,20 @@ impl Ledger {
         self.copies.values_mut().flatten().filter(move |copy| copy.broker == broker)
     }
 
+    /// Returns the position from which a topic's records take at most `bytes`.
+    pub fn start_of_newest(&self, broker: usize, topic: &str, bytes: u64) -> u64 {
+        let copies =
+            self.copies.values().flatten().filter(|it| it.broker == broker && it.topic == topic && !it.is_deferred);
+        let mut ranges: Vec<_> = copies.map(|copy| (copy.range.start, copy.range.end)).collect();
+        ranges.sort_unstable();
+        let mut size = 0;
+        let first_beyond = ranges.into_iter().rev().find(|(start, end)| {
+            size += end - start;
+            size > bytes
+        });
+        first_beyond.map_or(0, |(_, end)| end)
+    }
+
     pub fn on_recovered(&mut self, broker: usize, log_end: u64) {
         for copy in self.copies_on(broker).filter(|copy| copy.range.start >= log_end) {
             copy.fate.get_or_insert(Fate::Truncated);
@@ -142,7 +156,8 @@ impl Oracle {
         deleted: Range<u64>,
         subscriptions: &[(String, String)],
     ) {
-        let start = deleted.end;
+        let (start, history) = (deleted.end, &mut self.broker(broker).history);
+        history.deleted_end = history.deleted_end.max(start);
         if !deleted.is_empty() {
             self.ledger.last_deletions.insert(node, deleted);
         }
@@ -202,6 +217,7 @@ impl Oracle {
     pub fn on_deletion(&mut self, broker: usize, name: &str, log_end: u64) {
         let end = self.broker(broker).deletions.entry(name.into()).or_default();
         *end = log_end.max(*end);
+        self.forget_retentions(broker, &|topic, _| topic == name);
         for copy in self.ledger.copies_on(broker) {
             if copy.topic.rsplit('_').next() == Some(name) || retry_group(&copy.topic) == Some(name) {
                 copy.fate = Some(Fate::Deleted);
@@ -225,7 +241,7 @@ impl Oracle {
             copies.find_map(|copy| {
                 let owners: &[&str] = match copy.trimmed_for.as_ref()? {
                     _ if copy.is_deferred => &[""],
-                    _ if self.keeps_forever(copy.broker, &copy.topic) => return None,
+                    _ if self.must_keep(copy.broker, &copy.topic, copy.range.start) => return None,
                     groups if groups.contains(group) => &[group],
                     // A deletion for disk usage reports a topic without offsets under no group.
                     _ if copy.topic.strip_prefix("%RETRY%") == Some(group) => &[group, ""],

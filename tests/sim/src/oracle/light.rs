@@ -350,7 +350,7 @@ impl Oracle {
             Some(Cause::Corruption)
         } else {
             let cause = if parent.is_some() { Cause::Retention } else { Cause::Emptying };
-            let is_kept = parent.is_some_and(|parent| self.keeps_forever(broker, parent));
+            let is_kept = parent.is_some_and(|parent| self.must_keep(broker, parent, position));
             (position < self.light_log_start(broker) && !is_kept).then_some(cause)
         }
     }

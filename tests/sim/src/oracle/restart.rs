@@ -176,9 +176,15 @@ impl Oracle {
 
     /// Returns whether the message at `position` was deleted by retention or with its topic, or may be corrupt.
     pub(super) fn is_deleted_or_corrupt(&self, queue_pos: QueuePosition, position: u64) -> bool {
+        let is_trimmed = self.brokers.get(&queue_pos.broker).is_some_and(|broker| position < broker.log_start);
+        is_trimmed && !self.must_keep(queue_pos.broker, &topic_name(queue_pos.topic), position)
+            || self.is_destroyed(queue_pos, position)
+    }
+
+    /// Returns whether the message at `position` was deleted with its topic, or may be corrupt.
+    pub(super) fn is_destroyed(&self, queue_pos: QueuePosition, position: u64) -> bool {
         self.brokers.get(&queue_pos.broker).is_some_and(|broker| {
-            position < broker.log_start && !self.keeps_forever(queue_pos.broker, &topic_name(queue_pos.topic))
-                || broker.deletions.iter().any(|(name, end)| position < *end && *name == topic_name(queue_pos.topic))
+            broker.deletions.iter().any(|(name, end)| position < *end && *name == topic_name(queue_pos.topic))
                 || broker.corrupt_ranges.iter().any(|range| range.contains(&position))
                 || broker.corrupted.iter().any(|at| position <= *at && at - position < MAX_RECORD_BYTES)
         })

@@ -127,6 +127,7 @@ impl World {
         self.heal_disk(node);
         self.oracle.on_disk_replaced(node, &node::offset_table(&self.nodes[node].disk));
         self.oracle.on_promotion(node, slave);
+        self.forget_unsaved_retentions(node);
         self.oracle.on_log_replaced(node, &segments);
         self.oracle.on_trimmed(node, start);
         self.observe_log_start(node, start);
@@ -345,7 +346,10 @@ impl World {
                 self.cover("loss reported");
                 let broker =
                     if let Role::Slave { of } | Role::Member { of, .. } = self.nodes[node].role { of } else { node };
-                if loss.cause != LossCause::Store.name() {
+                if loss.is_history.is_some() && !self.has_edges() {
+                    let result = self.oracle.on_history_lost(broker, loss);
+                    self.record_check(result);
+                } else if loss.cause != LossCause::Store.name() {
                     self.oracle.on_loss_reported(broker, node, loss);
                 } else if self.plan.cluster.members > 1 && !self.is_edge_broker(node) {
                     self.record_violation("CAT-6", format!("node {node} of an intact Raft group {loss}"));

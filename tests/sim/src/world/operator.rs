@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use skylark_core::ids::{Call, ConnAddrs};
+use skylark_core::topic_attributes::TopicPolicy;
 use skylark_core::wire::request::{Admin, Body, Group, Request};
 use skylark_core::wire::types::TopicConfig;
 use skylark_file_store::fs;
@@ -50,7 +51,7 @@ impl World {
                 self.replace_disk(broker, backup, b * 1000);
                 self.oracle.on_disk_replaced(broker, &node::offset_table(&self.nodes[broker].disk));
                 self.oracle.on_lock_file_lost(broker);
-                self.oracle.on_retentions(broker, &node::unlimited_topics(&self.nodes[broker].disk));
+                self.forget_unsaved_retentions(broker);
                 self.oracle.on_log_replaced(broker, &node::log_segments(&self.nodes[broker].disk));
             }
             (StepKind::Retire, _) => {
@@ -84,7 +85,12 @@ impl World {
                     let Some(Machine::Broker(broker, _)) = &self.nodes[master].machine else { return };
                     let Some(config) = broker.topic_config(&topic) else { continue };
                     let config = TopicConfig { attributes: vec![(name.into(), value.into())], ..config.clone() };
-                    self.operate(master, 0, Request::UpdateTopic { config });
+                    let id = self.oracle.on_retention_request(
+                        a as usize,
+                        &topic,
+                        TopicPolicy::of(&config.attributes).retention(),
+                    );
+                    self.operate(master, id, Request::UpdateTopic { config });
                 }
             }
             (StepKind::SetTopic, Some(_)) => {
@@ -117,13 +123,19 @@ impl World {
     }
 
     /// Passes a request to `node`. `id` is the node that the request removes from its Raft group, the number of a
-    /// change to the catalog, a command's negative request id, or 0.
+    /// change to the catalog or to a retention, a command's negative request id, or 0.
     pub fn operate(&mut self, node: usize, id: i32, request: Request<'_>) {
         self.with(node, |machine, now| {
             let own = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
             machine.connected(now, OPERATOR, ConnAddrs::new(own, own));
             machine.request(now, Call::new(OPERATOR, id), request);
         });
+    }
+
+    /// Tells the oracle which retentions a restored backup or a promoted slave never had.
+    pub(super) fn forget_unsaved_retentions(&mut self, broker: usize) {
+        let saved = node::retentions(&self.nodes[broker].disk);
+        self.oracle.forget_retentions(broker, &|topic, retention| saved.get(topic) != Some(&retention));
     }
 
     /// Tells the ledger that `node` keeps no record below `start`.
@@ -136,9 +148,6 @@ impl World {
             let segments = fs::list(&host.disk, &Path::new(node::STORE).join("commitlog")).unwrap_or_default();
             deleted.start = segments.iter().find_map(|segment| segment.name.parse().ok()).unwrap_or(0);
             subscriptions.extend(self.oracle.committing_groups(self.time, node));
-        }
-        if !matches!(host.role, node::Role::Slave { .. }) && !deleted.is_empty() {
-            self.oracle.on_retentions(self.logical_broker(node).unwrap_or(node), &node::unlimited_topics(&host.disk));
         }
         self.oracle.on_log_start(self.logical_broker(node).unwrap_or(node), node, deleted, &subscriptions);
     }

@@ -78,6 +78,7 @@ export const s = defineStrings({
       "replica-incomplete":
         "An older or Apache replica lacks the oldest messages. Upgrade or replace it before a failover.",
       "log-limit": "The retention size does not fit in maxLogBytes. Lower the size, or raise maxLogBytes.",
+      "retention-unknown": "It has lost the retention or cannot read it, and keeps every message. Set it again.",
     },
 
     liteTopic: "Lite topic",
@@ -257,6 +258,7 @@ export const s = defineStrings({
       "replica-unsupported": "某个副本是旧版本或 Apache Broker，或尚未连接。请升级、启动或移除该副本。",
       "replica-incomplete": "某个旧版本或 Apache 副本缺少最早的消息。请在故障切换前升级或替换该副本。",
       "log-limit": "保留大小超出了 maxLogBytes 的容量。请调低保留大小，或调高 maxLogBytes。",
+      "retention-unknown": "保留策略已丢失或无法读取，因此所有消息都会保留。请重新设置保留策略。",
     },
 
     liteTopic: "LiteTopic",

@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use skylark_admin::operator::{TopicChange, TopicUpdate, retains_dead_letters};
 use skylark_admin::topic_attributes::{
-    MESSAGE_TYPES, named_attributes, parse_minutes, parse_retention, parse_retention_size,
+    MESSAGE_TYPES, RETENTION_ATTRIBUTES, named_attributes, parse_minutes, parse_retention, parse_retention_size,
 };
 use skylark_admin::unreadable_queues_warning;
 use skylark_core::wire::types::TopicConfig;
@@ -41,10 +41,10 @@ pub(super) struct Change {
     /// Message type (attribute message.type). A LITE topic stays on one broker, and each message names a lite topic. A PRIORITY topic has one priority level per queue.
     #[arg(long = "type", value_name = "TYPE", value_parser = MESSAGE_TYPES, ignore_case = true)]
     message_type: Option<String>,
-    /// Keep messages for this long, in whole hours such as 12h or 30d, or `forever` (attribute reserve.time). `never` unsets it: the broker's fileReservedTime then applies, unless the topic has a retention size.
+    /// Keep messages for this long, in whole hours such as 12h, 30d, 2w or 7y, or `forever` (attribute reserve.time). `default` unsets it: the broker's fileReservedTime then applies, unless the topic has a retention size. A shorter retention can be undone for a day, unless you pass --yes.
     #[arg(long, value_name = "DURATION", value_parser = parse_retention)]
     retention: Option<i64>,
-    /// Keep about this much of the newest messages on each broker, such as 500M or 10G (attribute reserve.bytes). Without --retention, they have no age limit. `never` unsets it.
+    /// Keep about this much of the newest messages on each broker, such as 500M or 10G (attribute reserve.bytes). It is no upper bound, because the log's segments stay whole. Without --retention, the messages have no age limit. `default` unsets it.
     #[arg(long, value_name = "SIZE", value_parser = parse_retention_size)]
     retention_size: Option<i64>,
     /// Delete a lite topic after this time without a new message, such as 30m or 7d (attribute lite.topic.expiration); `never` turns it off.
@@ -96,8 +96,8 @@ impl Change {
         let plan = cluster.plan_topic_change(topic, &self.change(), true).await;
         // Scripts have always been able to shrink a topic with this command, so only a terminal is asked.
         let confirmation = Confirmation { yes: self.confirmation.yes || !can_ask(), ..self.confirmation };
-        let updates = self.apply(&cluster, plan, confirmation).await?;
-        self.scope.report(&cluster, self.json(&updates), || {
+        let (updates, shortened) = self.apply(&cluster, plan, confirmation).await?;
+        self.scope.report(&cluster, self.json(&updates, &shortened), || {
             let Some(first) = updates.first() else { return };
             let queues = first.after.read_queues;
             let is_uniform = updates.iter().all(|at| (at.after.read_queues, at.after.write_queues) == (queues, queues));
@@ -134,8 +134,8 @@ impl Change {
         if plan.is_empty() {
             return Err(not_found(&cluster, "topic", topic));
         }
-        let updates = self.apply(&cluster, plan, self.confirmation).await?;
-        self.scope.report(&cluster, self.json(&updates), || self.print_updates(&updates))
+        let (updates, shortened) = self.apply(&cluster, plan, self.confirmation).await?;
+        self.scope.report(&cluster, self.json(&updates, &shortened), || self.print_updates(&updates))
     }
 
     fn change(&self) -> TopicChange {
@@ -151,13 +151,13 @@ impl Change {
     }
 
     /// Asks for confirmation if the plan removes read queues, and applies it. Returns the updates that succeeded, or the
-    /// plan in a dry run.
+    /// plan in a dry run, and the effect of a shorter retention.
     async fn apply(
         &self,
         cluster: &Cluster,
         plan: Vec<TopicUpdate>,
         confirmation: Confirmation,
-    ) -> Result<Vec<TopicUpdate>, CommandError> {
+    ) -> Result<(Vec<TopicUpdate>, Value), CommandError> {
         let topic = self.topic.get();
         let has_unread_queues = |update: &&TopicUpdate| update.after.write_queues > update.after.read_queues;
         if self.read_queues.or(self.write_queues).is_some()
@@ -170,32 +170,29 @@ impl Change {
             )));
         }
         self.keys.warn(cluster, &plan).await;
-        let had_retention = |update: &TopicUpdate| {
-            update
-                .before
-                .iter()
-                .flat_map(|it| &it.attributes)
-                .any(|(key, value)| key == "reserve.time" && value != "-1")
-        };
-        if self.retention == Some(-1) && plan.iter().any(had_retention) {
-            eprint_line!(
-                "warning: `never` removes the retention of topic {topic}; to keep its messages, pass --retention forever"
-            );
-        }
+        let shortening = cluster.shortening(&plan).await;
+        // `create` implies --yes for scripts, which must not skip the recovery period.
+        let is_final = self.confirmation.yes;
+        print_notes(shortening.iter().map(|it| it.describe(is_final)).collect());
+        let shortened = shortening.map_or(Value::Null, |it| it.to_json(is_final));
         if let Some(effect) = shrink_effect(&plan) {
             confirmation.ask(&format!("This removes {effect} from topic {topic}."), topic)?;
         }
         if confirmation.dry_run {
-            return Ok(plan);
+            return Ok((plan, shortened));
         }
         let updates = self.keys.apply(&self.scope, cluster, vec![plan.clone()]).await?;
+        let sets_retention = self.change().attributes.iter().any(|(name, _)| RETENTION_ATTRIBUTES.contains(&&**name));
+        if is_final && sets_retention {
+            cluster.end_recovery(&updates).await;
+        }
         cluster.warn_of_effects(&plan).await;
         let removed = updates.iter().flat_map(|update| update.removed_queues.iter().copied());
         print_notes(unreadable_queues_warning(topic, removed).into_iter().collect());
-        Ok(updates)
+        Ok((updates, shortened))
     }
 
-    fn json(&self, updates: &[TopicUpdate]) -> Value {
+    fn json(&self, updates: &[TopicUpdate], shortened: &Value) -> Value {
         let broker = |update: &TopicUpdate| {
             json!({
                 "broker": update.broker.name,
@@ -205,7 +202,7 @@ impl Change {
             })
         };
         let brokers: Value = updates.iter().map(broker).collect();
-        json!({ "topic": self.topic.get(), "dryRun": self.confirmation.dry_run, "brokers": brokers })
+        json!({ "topic": self.topic.get(), "dryRun": self.confirmation.dry_run, "brokers": brokers, "shortened": shortened })
     }
 
     /// Prints the settings on each broker, with the previous value of those that change.

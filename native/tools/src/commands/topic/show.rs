@@ -5,6 +5,7 @@ use std::io::IsTerminal as _;
 use clap::Args;
 use serde_json::{Value, json};
 use skylark_admin::operator::{TopicState, storage_json};
+use skylark_core::wire::body::storage::FOREVER_HOURS;
 use skylark_core::wire::body::{QueueStats, TopicList};
 use skylark_core::wire::request::{Namesrv, Request};
 use skylark_core::wire::types::TopicConfig;
@@ -200,6 +201,9 @@ pub(super) fn format_perm(perm: i32) -> &'static str {
 }
 
 pub(super) fn format_attributes(config: &TopicConfig) -> String {
-    let attributes: Vec<_> = config.attributes.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    let is_forever = |key: &str, value: &str| key == "reserve.time" && value.parse() == Ok(FOREVER_HOURS);
+    let format =
+        |(key, value): &(String, String)| format!("{key}={}", if is_forever(key, value) { "forever" } else { value });
+    let attributes: Vec<_> = config.attributes.iter().map(format).collect();
     if attributes.is_empty() { "-".into() } else { attributes.join(",") }
 }

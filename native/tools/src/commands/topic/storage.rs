@@ -51,5 +51,13 @@ fn format_retention(storage: &TopicStorage) -> String {
     let age = storage.retention_ms.map(|ms| format_duration(ms.unsigned_abs()));
     let limits: Vec<_> = age.into_iter().chain(storage.retention_bytes.map(format_size)).collect();
     let text = if limits.is_empty() { "forever".into() } else { limits.join(" or ") };
-    if storage.is_own_retention { text } else { text + " (broker default)" }
+    let text = if storage.is_own_retention { text } else { text + " (broker default)" };
+    match storage
+        .recoverable_until
+        .zip(storage.now)
+        .map(|(until, now)| (until - now).max(0).unsigned_abs().div_ceil(3_600_000))
+    {
+        Some(hours @ 1..) => format!("{text}, shortened (recoverable for {hours}h)"),
+        _ => text,
+    }
 }
