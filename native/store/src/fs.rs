@@ -41,7 +41,8 @@ pub trait FileSystem: Clone + Debug + Send + Sync + 'static {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Makes the entries of a directory durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
-    /// Flushes the whole file system that contains `dir`. Fails with `Unsupported` if the platform has no such call.
+    /// Flushes the whole file system that contains `dir`. Fails with `Unsupported` if the platform has no such call, or
+    /// if the call does not report failed writes. The caller must then flush each file.
     fn sync_all(&self, dir: &Path) -> io::Result<()>;
     /// Makes the given files and directories durable together. Returns `false`, without doing so, if the platform has
     /// nothing cheaper than flushing each one.

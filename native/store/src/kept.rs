@@ -138,15 +138,18 @@ impl<F: FileSystem> KeptFiles<'_, F> {
     pub fn put(&self, parts: &[(PartId, Vec<u8>)]) -> io::Result<()> {
         let temporary = |id: &PartId| self.path(*id).with_extension(TEMPORARY);
         let write = || {
-            let flushes_each = parts.len() <= MAX_FILE_FLUSHES || !cfg!(target_os = "linux");
+            let flushes_each = parts.len() <= MAX_FILE_FLUSHES;
             for (id, bytes) in parts {
                 let file = fs::write(self.0, &temporary(id), bytes)?;
                 if flushes_each {
                     file.sync_data()?;
                 }
             }
-            if !flushes_each {
-                self.0.sync_all(&self.dir())?;
+            match if flushes_each { Ok(()) } else { self.0.sync_all(&self.dir()) } {
+                Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+                    parts.iter().try_for_each(|(id, _)| self.0.open(&temporary(id), false)?.sync_data())?;
+                }
+                result => result?,
             }
             let mut added = 0;
             for (id, _) in parts {

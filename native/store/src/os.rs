@@ -201,9 +201,13 @@ impl FileSystem for OsFileSystem {
 
     fn sync_all(&self, dir: &Path) -> io::Result<()> {
         #[cfg(target_os = "linux")]
-        return nix::unistd::syncfs(fs::File::open(dir).map_err(diagnose(dir))?).map_err(Into::into);
-        #[cfg(not(target_os = "linux"))]
-        Err(io::Error::new(io::ErrorKind::Unsupported, format!("{}: no syncfs", dir.display())))
+        {
+            nix::unistd::syncfs(fs::File::open(dir).map_err(diagnose(dir))?)?;
+            if nix::sys::utsname::uname().is_ok_and(|name| reports_syncfs_errors(&name.release().to_string_lossy())) {
+                return Ok(());
+            }
+        }
+        Err(io::Error::new(io::ErrorKind::Unsupported, format!("{}: no syncfs that reports errors", dir.display())))
     }
 
     /// On macOS, `fsync` only sends data to the drive. One `F_FULLFSYNC`, which `sync_all` issues, then flushes the
@@ -409,6 +413,13 @@ impl File for OsFile {
     }
 }
 
+/// Returns whether `syncfs` reports failed writes on this release of Linux. It does since 5.8.
+#[cfg(target_os = "linux")]
+fn reports_syncfs_errors(release: &str) -> bool {
+    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(|number| number.parse::<u32>().unwrap_or(0));
+    (numbers.next(), numbers.next()) >= (Some(5), Some(8))
+}
+
 /// Calls `fallocate`. Returns `false` if the file system does not support it.
 #[cfg(target_os = "linux")]
 fn fallocate(file: &fs::File, flags: nix::fcntl::FallocateFlags, at: u64, len: u64) -> io::Result<bool> {
@@ -427,6 +438,13 @@ fn fallocate(file: &fs::File, flags: nix::fcntl::FallocateFlags, at: u64, len: u
 mod tests {
     use super::*;
     use crate::faulty::TempDir;
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn syncfs_is_trusted_only_from_linux_5_8() {
+        let releases = ["", "4.18.0-553.el8", "5.4.0-150-generic", "5.8-rc1", "5.15.0", "6.1.0"];
+        assert_eq!(releases.map(reports_syncfs_errors), [false, false, false, true, true, true]);
+    }
 
     #[test]
     fn zeroing_without_hole_punching_keeps_a_file_sparse() {

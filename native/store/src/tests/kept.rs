@@ -4,6 +4,7 @@ use skylark_core::record::Record;
 use skylark_store::kept::{Builder, KeptWrite, PartId};
 
 use super::*;
+use crate::kept::KeptFiles;
 
 fn part(offset: u64) -> (PartId, Vec<u8>) {
     let (mut builder, bytes) =
@@ -64,6 +65,19 @@ fn lost_and_corrupt_parts_are_reported() {
 
     fs::remove_dir_all(dir.0.join("kept")).expect("removed");
     assert!(open_error(&dir.0).contains("the directory of kept messages is missing"));
+}
+
+#[test]
+fn a_failed_flush_fails_a_large_write_of_parts_where_syncfs_would_hide_it() {
+    let (dir, files) = (TempDir::new(), Faulty::default());
+    let (kept, parts) = (KeptFiles(&files, &dir.0), (0..40).map(part).collect::<Vec<_>>());
+    kept.mark_used().expect("marked");
+    files.faults.lacks_sync_all.store(true, Ordering::Relaxed);
+    files.faults.fail_next_flush.store(true, Ordering::Relaxed);
+    assert!(kept.put(&parts).is_err());
+    assert_eq!(kept.list().expect("listed").len(), 0);
+    kept.put(&parts).expect("written");
+    assert_eq!(kept.list().expect("listed").len(), 40);
 }
 
 #[test]

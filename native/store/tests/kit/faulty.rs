@@ -47,6 +47,8 @@ pub struct Faults {
     pub free_bytes: AtomicI64,
     /// If set, the next flush fails.
     pub fail_next_flush: AtomicBool,
+    /// If set, a flush of the file system cannot report failed writes, as before Linux 5.8.
+    pub lacks_sync_all: AtomicBool,
     /// Number of modifying calls that succeed before all further ones fail, as if the process were killed.
     pub calls_left: AtomicU64,
     /// If set, the disk reports no free space.
@@ -74,6 +76,7 @@ impl Default for Faults {
             capacity,
             free_bytes,
             fail_next_flush: no(),
+            lacks_sync_all: no(),
             calls_left,
             full: no(),
             tear_next_write: no(),
@@ -134,6 +137,9 @@ impl FileSystem for Faulty {
     }
 
     fn sync_all(&self, dir: &Path) -> io::Result<()> {
+        if self.faults.lacks_sync_all.load(Ordering::Relaxed) {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
         self.os.sync_all(dir)
     }
 
