@@ -97,6 +97,18 @@ pub enum ServerEvent {
         /// The length of the range in bytes.
         len: u64,
     },
+    /// A file of kept messages does not match its checksums, or cannot be read.
+    KeptFileCorrupt {
+        /// The name of the file.
+        part: crate::backend::PartId,
+        /// The topic of its messages. It is empty if no record is valid.
+        topic: String,
+    },
+    /// A corrupt file of kept messages was replaced with a replica's copy.
+    KeptFileRepaired {
+        /// The name of the file.
+        part: crate::backend::PartId,
+    },
     /// This broker cannot replicate its master's log and keeps retrying.
     ReplicationFailed {
         /// The cause and the remedy.

@@ -1,7 +1,7 @@
-//! Tests retention per topic with slaves and with older stores. tests/browser/retention.test.mjs tests a Raft group.
+//! Tests retention per topic with replicas and with older stores. tests/browser/retention.test.mjs tests more of a Raft group.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use skylark_tests::{Cluster, Connection, Record, Server, code, parse_records, wait_for};
@@ -36,6 +36,65 @@ fn slave_that_joins_late_serves_kept_messages_after_its_promotion() {
     assert_eq!(conn.pull_all("audit", 0, 0), expected);
     assert_eq!(conn.query_by_key("audit", "audit-0"), expected[..1]);
     promoted.assert_healthy();
+}
+
+#[test]
+fn corrupt_kept_file_is_repaired_on_the_leader_and_on_a_follower_that_copies_it() {
+    // This test covers guarantee STO-3.
+    let mut cluster = Cluster::builder().raft(3).settings(SMALL_LOG).start();
+    let leader = cluster.leader();
+    let mut conn = cluster.node(leader).connect();
+    conn.create_topic_with("audit", 1, RETENTION);
+    let expected = send_audit(&mut conn);
+    replace_log(&mut conn);
+    let (path, intact) = kept_file(&cluster.store(leader));
+    let paths = [0, 1, 2].map(|id| cluster.store(id).join("kept").join(path.file_name().expect("a name")));
+    let wait_for_intact_copies = || {
+        let is_intact = |path| fs::read(path).is_ok_and(|bytes| bytes == intact);
+        wait_for("an intact copy on each node", TIMEOUT, || paths.iter().all(is_intact).then_some(()));
+    };
+    wait_for_intact_copies();
+
+    // No consumer reads the file, so only the transfer can find the corruption.
+    flip_last_bit(&path);
+    let follower = (leader + 1) % 3;
+    cluster.stop(follower);
+    fs::remove_dir_all(cluster.store(follower)).expect("remove the store");
+    cluster.start(follower);
+    wait_for_intact_copies();
+
+    let leader = cluster.leader();
+    flip_last_bit(&paths[leader]);
+    assert_eq!(cluster.node(leader).connect().pull_all("audit", 0, 0), expected);
+    wait_for_intact_copies();
+}
+
+#[test]
+fn slave_repairs_a_corrupt_kept_file_from_its_master_or_skips_the_message() {
+    // This test covers guarantee STO-3.
+    let cluster = Cluster::builder().settings(SMALL_LOG).start_namesrv();
+    let master = cluster.start_broker("master", "brokerName=a\nhaSlaves=127.0.0.1");
+    let mut conn = master.connect();
+    conn.create_topic_with("audit", 1, RETENTION);
+    let expected = send_audit(&mut conn);
+    replace_log(&mut conn);
+    let start_slave = || cluster.start_broker("slave", "brokerName=a\nbrokerRole=SLAVE\nbrokerId=1");
+    let slave = start_slave();
+    wait_for_slave(&master, &slave);
+    assert!(slave.stop().success());
+
+    let (path, intact) = kept_file(&cluster.dir.join("slave"));
+    flip_last_bit(&path);
+    let slave = start_slave();
+    assert_eq!(slave.connect().pull_all("audit", 0, 0), expected);
+    assert_eq!(fs::read(&path).expect("read the file"), intact);
+    assert!(slave.stop().success());
+
+    flip_last_bit(&path);
+    flip_last_bit(&kept_file(&cluster.dir.join("master")).0);
+    let slave = start_slave();
+    let pull = |offset| slave.connect().pull("audit", 0, offset, 32, "*").expect("a response");
+    assert_eq!((pull(9).records.len(), pull(9).next, pull(0).records.len()), (0, 10, 9));
 }
 
 #[test]
@@ -124,6 +183,19 @@ fn wait_for_slave(master: &Server, slave: &Server) {
         conn.call(code::GET_MAX_OFFSET, &fields, b"").ok()?.fields.remove("offset")
     };
     wait_for("the slave to catch up", TIMEOUT, || (end(slave)? == end(master)?).then_some(()));
+}
+
+/// Returns the path and the content of the file that has the messages of [`send_audit`].
+fn kept_file(store: &Path) -> (PathBuf, Vec<u8>) {
+    let paths = fs::read_dir(store.join("kept")).expect("list the files").flatten().map(|entry| entry.path());
+    let mut files = paths.filter_map(|path| fs::read(&path).ok().map(|bytes| (path, bytes)));
+    files.find(|(_, bytes)| bytes.windows(7).any(|text| text == b"audit-0")).expect("a file of the topic")
+}
+
+fn flip_last_bit(path: &Path) {
+    let mut bytes = fs::read(path).expect("read the file");
+    *bytes.last_mut().expect("a record") ^= 1;
+    fs::write(path, bytes).expect("write the file");
 }
 
 /// Returns a store's format version, and whether it has a directory of parts.

@@ -167,6 +167,11 @@ pub(super) fn check_broker(set: &ReplicaSet, broker: &Broker, problems: &mut Vec
         let fault = format!("has {} in its commit log", pluralize(ranges, "corrupt range"));
         report("corrupt-log", &fault, "check the disk; the broker's log names the affected records");
     }
+    if let Some(files @ 1..) = details.statistic::<u64>("corruptKeptFiles") {
+        let fault = format!("has {} of kept messages", pluralize(files, "corrupt file"));
+        let remedy = "check the disk, and restore the files from a replica or a backup; the broker's log names them";
+        report("corrupt-kept-messages", &fault, remedy);
+    }
     for client in details.statistic::<String>("unservedClients").unwrap_or_default().lines() {
         let (fault, remedy) = client.split_once("; ").unwrap_or((client, ""));
         report("client-unserved", &format!("cannot serve {fault}"), remedy);

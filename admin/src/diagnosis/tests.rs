@@ -53,6 +53,12 @@ fn failed_store_and_corrupt_log_are_reported() {
 }
 
 #[test]
+fn corrupt_kept_messages_are_not_blamed_on_the_log() {
+    let master = broker(0, "damagedRanges=0 corruptKeptFiles=1", json!(null));
+    assert_eq!(problems(vec![master]), (Health::Degraded, vec!["corrupt-kept-messages"]));
+}
+
+#[test]
 fn slave_that_does_not_replicate_is_reported() {
     let settings = "brokerRole=SYNC_MASTER inSyncReplicas=2 haMaxGapNotInSync=1024 commitLogMaxOffset=2000";
     let master = broker(0, settings, json!({ "haConnectionInfo": [] }));

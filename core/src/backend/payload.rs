@@ -124,7 +124,7 @@ pub struct Target {
 /// A durable change to the stored parts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeptWrite {
-    /// Raises the store's format version, and adds each part atomically.
+    /// Raises the store's format version, and adds or replaces each part atomically.
     Put(Vec<(PartId, Vec<u8>)>),
     /// Deletes the parts that exist. Those of one topic must go in the given order.
     Delete(Vec<PartId>),
@@ -140,6 +140,10 @@ pub struct KeptLoad {
 }
 
 impl KeptLoad {
+    pub fn whole(part: PartId, purpose: Purpose) -> Self {
+        Self { part, offset: 0, len: part.len as usize, purpose }
+    }
+
     /// Returns the result of the load, given the whole part.
     pub fn slice(self, part: &[u8]) -> Vec<u8> {
         let rest = part.get(self.offset..).unwrap_or_default();
@@ -155,8 +159,10 @@ pub enum Purpose {
     /// The index, and the position that the reader looks for if it does not know its topic.
     Index(Option<LogPos>),
     Records,
-    /// The whole part, because its index is corrupt.
+    /// The whole part, because a reader found its index or a record corrupt.
     Rebuild,
+    /// The whole part, only to compare it with its checksums.
+    Verify,
     /// Bytes for a slave, or for the Raft peer with this ID.
     Transfer(Option<u64>),
 }

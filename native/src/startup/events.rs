@@ -114,6 +114,14 @@ pub(super) fn log_event(event: &ServerEvent) {
                 "a range of the commit log is corrupt; its messages cannot be delivered, but other messages are unaffected"
             );
         }
+        ServerEvent::KeptFileCorrupt { part, topic } => error!(
+            file = %format_args!("kept/{part}"),
+            %topic,
+            "a file of kept messages is corrupt; unless a replica supplies an intact copy, readers skip its corrupt messages"
+        ),
+        ServerEvent::KeptFileRepaired { part } => {
+            warn!(file = %format_args!("kept/{part}"), "repaired a corrupt file of kept messages");
+        }
         ServerEvent::LightQueueSkipped { at, reason } => {
             warn!(position = at.0, "delivered a delayed or transactional message only to its topic: {reason}");
         }

@@ -1,6 +1,6 @@
 //! The files of the [kept records](skylark_store::kept), in `kept/`. Each holds one part, and is named after its ID.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -97,15 +97,18 @@ impl<F: FileSystem> KeptFiles<'_, F> {
 
     /// Adds the stored parts to `recovered`.
     pub fn read_headers(&self, recovered: &mut RecoveredStore) -> io::Result<()> {
-        for id in self.list()? {
+        let files = fs::list(self.0, &self.dir())?;
+        let lens: BTreeMap<_, _> =
+            files.iter().filter_map(|file| Some((PartId::parse(&file.name)?, file.len))).collect();
+        for (id, len) in lens {
             let mut start = self.read_range(id, 0, HEADER_BYTES)?;
             if Header::encoded_len(&start) > start.len() {
                 start = self.read_range(id, 0, Header::encoded_len(&start))?;
             }
-            let header = Header::decode(&start).map_or_else(|| {
-                tracing::error!(file = %self.path(id).display(), "a file of kept messages is corrupt; serving its valid records");
-                self.read(id).map(|bytes| Header::recover(id, &bytes))
-            }, Ok)?;
+            let header = match Header::decode(&start) {
+                Some(header) if len >= id.len.into() => header,
+                _ => Header::recover(id, &self.read(id)?),
+            };
             recovered.restore_part(id, &header);
         }
         Ok(())
@@ -135,7 +138,16 @@ impl<F: FileSystem> KeptFiles<'_, F> {
         Ok(ignore_not_found(self.read_range(load.part, load.offset, load.len))?.unwrap_or_else(|| vec![0; load.len]))
     }
 
+    pub fn exists(&self, id: PartId) -> io::Result<bool> {
+        Ok(ignore_not_found(self.0.open(&self.path(id), false))?.is_some())
+    }
+
     pub fn put(&self, parts: &[(PartId, Vec<u8>)]) -> io::Result<()> {
+        self.put_counting(parts, |_| true)
+    }
+
+    /// Writes parts. A new file raises the number that the next start requires only if `is_uncounted` accepts it.
+    pub fn put_counting(&self, parts: &[(PartId, Vec<u8>)], is_uncounted: impl Fn(PartId) -> bool) -> io::Result<()> {
         let temporary = |id: &PartId| self.path(*id).with_extension(TEMPORARY);
         let write = || {
             let flushes_each = parts.len() <= MAX_FILE_FLUSHES;
@@ -153,7 +165,7 @@ impl<F: FileSystem> KeptFiles<'_, F> {
             }
             let mut added = 0;
             for (id, _) in parts {
-                added += u64::from(ignore_not_found(self.0.open(&self.path(*id), false))?.is_none());
+                added += u64::from(!self.exists(*id)? && is_uncounted(*id));
                 self.0.rename(&temporary(id), &self.path(*id))?;
             }
             self.0.sync_dir(&self.dir())?;

@@ -153,6 +153,8 @@ struct Shared<F: FileSystem> {
     failed: AtomicBool,
     /// Whether this process has given the checkpoint the format of a store with kept records.
     has_kept_format: AtomicBool,
+    /// The parts whose files a verification did not find. `kept/used` still counts them.
+    lost_parts: Mutex<std::collections::BTreeSet<skylark_store::kept::PartId>>,
     store_dir: StoreDir<F>,
 }
 
@@ -254,6 +256,7 @@ pub fn open<F: FileSystem>(
         levels: options.delay_levels,
         failed: AtomicBool::new(false),
         has_kept_format: AtomicBool::new(false),
+        lost_parts: Mutex::default(),
         store_dir,
     });
     Ok(OpenedStore { log: LogReader(shared.clone()), backend: FileStore(shared), recovered })
@@ -554,7 +557,7 @@ impl<F: FileSystem> FileStore<F> {
                 result: shared.unless_failed(|s| retention::write_parts(s, &write)).map(|()| None),
             },
             StoreRequest::Load { id, miss: CacheMiss::Kept(load) } => {
-                StoreCompletion::Loaded { id, result: shared.kept().load(load).map_err(|e| store_error(&e)) }
+                StoreCompletion::Loaded { id, result: retention::load_part(shared, load).map_err(|e| store_error(&e)) }
             }
             StoreRequest::MeasureUsage { id } => StoreCompletion::Measured { id, usage: retention::measure(shared) },
             StoreRequest::DeleteSegments { new_start: upto, queues } => {

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::retention::DiskUsage;
-use skylark_store::kept::KeptWrite;
+use skylark_store::kept::{KeptLoad, KeptWrite, Purpose};
 use skylark_store::trim::first_retained;
 use skylark_store::{QueueToTrim, Table};
 
@@ -97,6 +97,14 @@ pub fn delete_below<F: FileSystem>(
     Ok(min_offsets)
 }
 
+/// Reads from a part. If its file is gone, the broker finds the part corrupt, and may write a replica's copy.
+pub fn load_part<F: FileSystem>(shared: &Shared<F>, load: KeptLoad) -> io::Result<Vec<u8>> {
+    if matches!(load.purpose, Purpose::Verify | Purpose::Rebuild) && !shared.kept().exists(load.part)? {
+        shared.lost_parts.lock().unwrap_or_else(std::sync::PoisonError::into_inner).insert(load.part);
+    }
+    shared.kept().load(load)
+}
+
 /// Adds or deletes parts. An earlier release must refuse the store before it has a part (STO-7).
 pub fn write_parts<F: FileSystem>(shared: &Shared<F>, write: &KeptWrite) -> io::Result<()> {
     let StoreDir { files, path, .. } = &shared.store_dir;
@@ -114,7 +122,8 @@ pub fn write_parts<F: FileSystem>(shared: &Shared<F>, write: &KeptWrite) -> io::
                 )?;
                 shared.has_kept_format.store(true, Ordering::Release);
             }
-            shared.kept().put(parts)
+            let lost = || shared.lost_parts.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+            shared.kept().put_counting(parts, |id| !lost().remove(&id))
         }
     });
     result.inspect_err(|error| tracing::warn!(%error, "failed to update the kept messages; will retry"))

@@ -1,7 +1,7 @@
 //! The parts of the kept records, in the `tables` space. A second value has each part's header, for a fast start.
 
 use skylark_core::ordered::OrdSet;
-use skylark_store::kept::{Header, KeptWrite, PartId};
+use skylark_store::kept::{Header, KeptWrite, PartId, part};
 use skylark_store::recovery::RecoveredStore;
 use wasm_bindgen::JsValue;
 
@@ -17,7 +17,9 @@ fn key(prefix: &str, id: PartId) -> JsValue {
 pub(super) fn write(tx: &Transaction, write: &KeptWrite) -> Result<(), StorageError> {
     match write {
         KeptWrite::Put(parts) => parts.iter().try_for_each(|(id, bytes)| {
-            tx.put(TABLES, &key(HEADER, *id), bytes.get(..Header::encoded_len(bytes)).unwrap_or_default())?;
+            // Without a header, the next start reads the whole part, and so reports one that an import found corrupt.
+            let header_len = if part::is_intact(*id, bytes) { Header::encoded_len(bytes) } else { 0 };
+            tx.put(TABLES, &key(HEADER, *id), &bytes[..header_len])?;
             tx.put(TABLES, &key(PART, *id), bytes)
         }),
         KeptWrite::Delete(ids) => ids.iter().try_for_each(|id| {

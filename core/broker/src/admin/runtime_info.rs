@@ -63,6 +63,9 @@ impl<S: Store> Broker<S> {
         if let bytes @ 1.. = self.replication.mirror.missing_bytes() {
             add("missingKeptBytes", bytes.to_string());
         }
+        if let count @ 1.. = self.log.kept().corrupt.len() {
+            add("corruptKeptFiles", count.to_string());
+        }
         let unserved = self.clients.unserved.describe(now.mono);
         if !unserved.is_empty() {
             add("unservedClients", unserved);

@@ -263,7 +263,8 @@ impl<S: Store, A> Log<S, A> {
     /// Records corrupt ranges that a read found. Each is reported once and listed in later checkpoints (STO-3).
     pub fn record_corruption(&mut self, ranges: Vec<CorruptRange>) {
         for range in ranges {
-            if corruption::add(&mut self.corrupt_ranges, range) {
+            // A kept record is reported with its part.
+            if range.end() > self.start() && corruption::add(&mut self.corrupt_ranges, range) {
                 self.flush.corruption_changed = true;
                 self.events.push_back(ServerEvent::Corruption { at: range.at, len: range.len });
             }

@@ -4,10 +4,10 @@ use core::mem;
 
 use super::Log;
 use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::output::ServerEvent;
 use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 use skylark_store::consume_queue::CqUnit;
-use skylark_store::corruption::CorruptRange;
 use skylark_store::kept::{Header, Kept, KeptLoad, KeptWrite, PartId};
 use skylark_store::light::LightEntry;
 use skylark_store::{CacheMiss, ReadResult, Store, StoreError, StoreRequest};
@@ -17,6 +17,8 @@ use skylark_store::{CacheMiss, ReadResult, Store, StoreError, StoreRequest};
 pub struct PartWrites {
     /// The parts in flight. Those with a header are new, and the others are being deleted.
     in_flight: Vec<(PartId, Option<Header>)>,
+    /// Whether the part in flight replaces a corrupt copy.
+    is_repair: bool,
     error: Option<StoreError>,
     /// Segments below this position may be gone, although their deletion has not completed.
     released: LogPos,
@@ -47,14 +49,14 @@ impl<S: Store, A> Log<S, A> {
     }
 
     pub fn on_part_loaded(&mut self, load: KeptLoad, bytes: &[u8]) {
-        if self.queues.on_part_loaded(load, bytes) {
-            self.record_corruption([CorruptRange { at: load.part.from, len: load.part.len.into() }].into());
-        }
+        self.queues.on_part_loaded(load, bytes);
+        self.update_corrupt_parts();
     }
 
     /// Stops serving a part. [`Self::sync_parts`] deletes it.
     pub fn remove_part(&mut self, id: PartId) {
         self.queues.remove_part(id);
+        self.update_corrupt_parts();
         self.cap.set_kept_bytes(self.queues.kept.disk_bytes());
     }
 
@@ -83,6 +85,16 @@ impl<S: Store, A> Log<S, A> {
     /// Writes parts, and serves them once they are durable. [`Self::sync_parts`] must have returned `true`.
     pub fn put_parts(&mut self, mut parts: Vec<(PartId, Vec<u8>)>) {
         parts.retain(|(id, _)| !self.kept().contains(*id));
+        self.write_parts(parts);
+    }
+
+    /// Overwrites a corrupt part with an intact copy. No other write of parts may be in flight.
+    pub fn repair_part(&mut self, id: PartId, bytes: Vec<u8>) {
+        self.part_writes.is_repair = true;
+        self.write_parts([(id, bytes)].into());
+    }
+
+    fn write_parts(&mut self, parts: Vec<(PartId, Vec<u8>)>) {
         self.part_writes.in_flight = parts.iter().map(|(id, bytes)| (*id, Some(Header::recover(*id, bytes)))).collect();
         if !parts.is_empty() {
             self.requests.push_back(StoreRequest::Kept(KeptWrite::Put(parts)));
@@ -91,15 +103,23 @@ impl<S: Store, A> Log<S, A> {
 
     pub(super) fn on_parts_written(&mut self, error: Option<StoreError>) {
         let parts = mem::take(&mut self.part_writes.in_flight);
-        if error.is_some() {
+        // A failed repair leaves the corrupt copy in place, and does not concern retention or a replica's copy.
+        let is_repair = mem::take(&mut self.part_writes.is_repair);
+        if error.is_some() && !is_repair {
             self.queues.kept.garbage.splice(..0, parts.iter().map(|(id, _)| *id));
         }
         for (id, header) in parts {
-            if let (Some(header), None) = (header, &error) {
+            if let (Some(header), None) = (header, &error)
+                && (!is_repair || self.kept().contains(id))
+            {
                 self.queues.add_part(id, &header);
+                self.events.extend(is_repair.then_some(ServerEvent::KeptFileRepaired { part: id }));
             }
         }
-        self.part_writes.error = error;
+        if !is_repair {
+            self.part_writes.error = error;
+        }
+        self.update_corrupt_parts();
         self.cap.set_kept_bytes(self.queues.kept.disk_bytes());
     }
 

@@ -13,6 +13,7 @@
 //! - After a failed write or flush, nothing more is acknowledged (DUR-5).
 
 mod cap;
+mod corrupt_parts;
 mod flush;
 mod indexing;
 mod kept;
@@ -104,6 +105,7 @@ pub struct Log<S: Store, A> {
     light: LightQueues,
     light_work: LightWork,
     part_writes: kept::PartWrites,
+    delayed_loads: Vec<corrupt_parts::DelayedLoad>,
     /// Appended messages, oldest first. Each stays here until consumers can see it and [`Log::next_dispatched`] has
     /// returned it.
     entries: VecDeque<Undispatched>,
@@ -194,6 +196,7 @@ impl<S: Store, A> Log<S, A> {
             retention: Retention::new(first, now),
             cap,
             part_writes: kept::PartWrites::default(),
+            delayed_loads: Vec::new(),
             index: IndexState::new(now.mono),
             sizes,
             truncation: Truncation::default(),

@@ -103,7 +103,8 @@ impl<S: Store, A> Log<S, A> {
                 || match self.store.read(at, POSITION.end) {
                     ReadResult::Ready(header) => has_position(header.as_ref()),
                     ReadResult::Corrupt => true,
-                    ReadResult::Missing(_) | ReadResult::Trimmed => false,
+                    ReadResult::Trimmed => matches!(self.kept().read::<S::LogSlice>(at, 1), ReadResult::Corrupt),
+                    ReadResult::Missing(_) => false,
                 })
     }
 

@@ -34,7 +34,7 @@ struct MissingUnit {
 #[derive(Debug, Default)]
 pub struct Repairs {
     /// Whether other brokers replicate this log.
-    has_replicas: bool,
+    pub(super) has_replicas: bool,
     in_flight: Option<CorruptRange>,
     /// The ConsumeQueue entry to restore when the repair in flight completes.
     unit: Option<MissingUnit>,
@@ -85,13 +85,13 @@ impl<S: Store, A> Log<S, A> {
         self.repairs.round = (LogPos(0), Instant(0));
     }
 
-    /// Returns the first corrupt log range that a replica may still repair, or `None` if there is none.
+    /// Returns the first corrupt log range or part that a replica may still repair, or `None` if there is none.
     ///
     /// If a ConsumeQueue has no entry for an offset, that message may be in this range, so the read must wait for the
     /// repair. The range is returned as a `CacheMiss`, which a read can wait on.
     pub fn repair_blocking_gap(&self) -> Option<CacheMiss> {
-        let first = self.corrupt_ranges.iter().find(|range| self.is_repairable(range.at, 1))?;
-        Some(CacheMiss::Log { at: first.at, len: 1 })
+        let first = self.corrupt_ranges.iter().find(|range| self.is_repairable(range.at, 1));
+        first.map(|range| CacheMiss::Log { at: range.at, len: 1 }).or_else(|| self.part_blocking_gap())
     }
 
     /// Returns the position of the next corrupt record to request from a replica. After the last corrupt range, returns

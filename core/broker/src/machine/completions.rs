@@ -81,6 +81,7 @@ impl<S: Store> Broker<S> {
                 self.send_chunk_to_peer(*load, bytes);
             }
             (CacheMiss::Kept(load), Ok(bytes)) => self.log.on_part_loaded(*load, bytes),
+            (CacheMiss::Kept(load), Err(_)) => self.on_part_load_failed(*load),
             _ => {}
         }
         for LoadWaiter { call, resume, .. } in parked {

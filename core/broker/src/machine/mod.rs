@@ -237,6 +237,8 @@ impl<S: Store> Broker<S> {
             replication: Replication {
                 slaves: Slaves::default(),
                 mirror: super::replication::mirror::Mirror::default(),
+                part_repair: super::replication::part_repair::PartRepair::default(),
+                scrub: super::replication::scrub::Scrub::default(),
                 master: (config.role == Role::Slave && !config.raft.enabled).then(|| MasterLink::new(now.mono)),
                 #[cfg(feature = "raft")]
                 raft: node,
@@ -301,6 +303,7 @@ impl<S: Store> Broker<S> {
         if broker.replication.master.is_some() || broker.config.raft.enabled {
             broker.log.enable_repairs();
         }
+        broker.log.update_corrupt_parts();
         broker.log.awaits_offsets = broker.tables.offsets.is_dirty() && is_writer && !broker.config.raft.enabled;
         broker.restore_locks(saved.locks);
         broker.restore_losses(saved.losses);
@@ -369,6 +372,7 @@ impl<S: Store> Broker<S> {
         self.drive_lanes(now);
         self.drive_retention(now);
         self.drive_mirror();
+        self.drive_part_repair();
         self.drive_catalog();
         if cfg!(debug_assertions) {
             self.log.assert_invariants();
@@ -588,6 +592,7 @@ impl<S: Store> Machine for Broker<S> {
                 self.log.keep_retention_active(now.mono, &self.config);
             }
             self.start_lane_scan(now);
+            self.scrub_parts();
             // These checks read whole tables, so they do not run after every input.
             if cfg!(debug_assertions) {
                 self.log.kept().assert_invariants();

@@ -49,7 +49,8 @@ impl<S: Store> Broker<S> {
         {
             return;
         }
-        self.out.extend(self.parked.loads.start(missing, parked).map(Output::Store));
+        let (request, deadline) = (self.parked.loads.start(missing, parked), self.now.mono.plus_ms(REPAIR_TIMEOUT_MS));
+        self.out.extend(request.and_then(|request| self.log.delay_for_repair(request, deadline)).map(Output::Store));
     }
 
     /// Returns the store time of the oldest message in the log, in Unix ms. If that record is not in memory, starts

@@ -1,20 +1,18 @@
 //! A replica's progress in copying the [kept records](skylark_store::kept) of its master or leader, the *source*.
 //!
-//! Invariant: a replica moves the start of its log only up to a position for which it has the source's parts.
+//! Invariant: a replica moves the start of its log only up to a position for which it has the source's parts. A part that
+//! arrives corrupt counts too, because no intact copy may exist. The replica reports it, and then tries to repair it.
 
 use core::mem;
 
+use super::download::{Download, RETRY_MS};
 use crate::log::Log;
 use skylark_core::ids::LogPos;
 use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_store::Store;
-use skylark_store::kept::transfer::{MAX_CHUNK, Transfer};
+use skylark_store::kept::transfer::Transfer;
 use skylark_store::kept::{MAX_NESTED, PartId};
-
-const RETRY_MS: u64 = 3000;
-/// The size of the first request for a part. It doubles with each fast response, so that a slow link causes no timeout.
-const MIN_CHUNK: usize = 32 << 10;
 
 /// The differences from one list of the source's parts.
 #[derive(Debug)]
@@ -35,8 +33,9 @@ pub struct Mirror {
     /// Whether a new round must start.
     pub is_stale: bool,
     round: Option<Round>,
-    received: Vec<u8>,
-    chunk_len: usize,
+    download: Download,
+    /// The part that was stored last, until it is known to be intact or the source has been told that it is not.
+    stored: Option<PartId>,
     /// The time of the request that has no usable response yet.
     requested_at: Option<Instant>,
 }
@@ -55,7 +54,7 @@ impl Mirror {
     /// Returns the bytes that the current round has yet to fetch.
     pub fn missing_bytes(&self) -> u64 {
         let missing: u64 = self.round.iter().flat_map(|round| &round.missing).map(|part| u64::from(part.len)).sum();
-        missing.saturating_sub(self.received.len() as u64)
+        missing.saturating_sub(self.download.received.len() as u64)
     }
 
     /// Returns the next request for the source, if one is due.
@@ -64,7 +63,7 @@ impl Mirror {
             return None;
         }
         if self.requested_at.take().is_some() {
-            self.chunk_len = 0;
+            self.download.on_timeout();
         }
         let request = loop {
             match log.sync_parts() {
@@ -75,14 +74,17 @@ impl Mirror {
                     return None;
                 }
             }
+            if let Some(part) = self.stored.take().filter(|part| log.kept().corrupt.contains_key(part)) {
+                return Some(Transfer::Verify { part });
+            }
             let Some(round) = &mut self.round else { break Transfer::List { digest: log.kept().digest() } };
             match round.missing.last().copied() {
-                Some(part) if self.received.len() < part.len as usize => {
-                    break Transfer::Read { part, offset: self.received.len(), len: self.chunk_len.max(MIN_CHUNK) };
-                }
                 Some(part) => {
-                    round.missing.pop();
-                    log.put_parts([(part, mem::take(&mut self.received))].into());
+                    if let Some(request) = self.download.request(part) {
+                        break request;
+                    }
+                    self.stored = round.missing.pop();
+                    log.put_parts([(part, mem::take(&mut self.download.received))].into());
                 }
                 None if round.replaced.is_empty() => {
                     (self.start, self.round) = (round.start, None);
@@ -108,14 +110,12 @@ impl Mirror {
                 }
             }
             (Transfer::Chunk { part, offset, bytes }, Some(round))
-                if round.missing.last() == Some(part) && *offset == self.received.len() =>
+                if round.missing.last() == Some(part) && *offset == self.download.received.len() =>
             {
                 self.requested_at = None;
-                self.received.extend_from_slice(bytes);
+                self.download.on_chunk(bytes, now.ms_since(requested_at));
                 if bytes.is_empty() {
                     (self.round, self.is_stale) = (None, true);
-                } else if now.ms_since(requested_at) < RETRY_MS / 8 {
-                    self.chunk_len = self.chunk_len.max(2 * bytes.len()).min(MAX_CHUNK);
                 }
             }
             _ => {}
@@ -142,7 +142,7 @@ impl Mirror {
         for id in deleted {
             log.remove_part(id);
         }
-        self.received.clear();
+        self.download.received.clear();
         (self.start, self.round) = (self.start.min(start), Some(Round { start, missing, replaced }));
     }
 }

@@ -1,14 +1,17 @@
 //! Log replication between brokers: master-slave replication (`ha`), Raft (`raft`), and the repair of corrupt records
-//! from a replica (`repair`).
+//! from a replica (`repair`). Kept records have their own copy (`mirror`), verification (`scrub`) and repair (`part_repair`).
 
+mod download;
 pub mod ha;
 pub mod mirror;
+pub mod part_repair;
 mod parts;
 #[cfg(feature = "raft")]
 pub mod raft;
 #[cfg(not(feature = "raft"))]
 pub mod raft_disabled;
 pub mod repair;
+pub mod scrub;
 pub mod status;
 
 use ha::master_link::MasterLink;
@@ -26,6 +29,8 @@ pub struct Replication {
     /// The link to the master, if this broker is a slave.
     pub master: Option<MasterLink>,
     pub mirror: mirror::Mirror,
+    pub part_repair: part_repair::PartRepair,
+    pub scrub: scrub::Scrub,
     /// The Raft node, if Raft is enabled.
     #[cfg(feature = "raft")]
     pub raft: Option<RaftNode>,

@@ -1,4 +1,4 @@
-//! Transfers the parts of kept records between replicas, over a slave's request connection or between Raft peers.
+//! Verifies the parts of kept records and transfers them between replicas, over a slave's request connection or between Raft peers.
 
 use skylark_core::ids::{Call, LogPos};
 use skylark_core::prelude::*;
@@ -7,16 +7,21 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::response::Response;
 use skylark_store::kept::transfer::{MAX_CHUNK, Transfer};
-use skylark_store::kept::{KeptLoad, Purpose};
+use skylark_store::kept::{KeptLoad, PartId, Purpose};
 use skylark_store::{CacheMiss, Store};
 
 use super::ha::master_link::FetchState;
+use super::part_repair::Replica;
 use crate::log::PlannedDeletion;
 use crate::{Broker, HandlerResult};
 
 impl<S: Store> Broker<S> {
     /// Returns the encoded response to a replica's request, or the load that it needs. Returns `None` for a response.
-    pub(super) fn serve_parts(&self, request: &Transfer<'_>, peer: Option<u64>) -> Option<Result<Vec<u8>, KeptLoad>> {
+    pub(super) fn serve_parts(
+        &mut self,
+        request: &Transfer<'_>,
+        peer: Option<u64>,
+    ) -> Option<Result<Vec<u8>, KeptLoad>> {
         let kept = self.log.kept();
         Some(match *request {
             Transfer::List { digest } => {
@@ -29,6 +34,10 @@ impl<S: Store> Broker<S> {
                 Err(KeptLoad { part, offset, len, purpose: Purpose::Transfer(peer) })
             }
             Transfer::Read { part, offset, .. } => Ok(Transfer::Chunk { part, offset, bytes: &[] }.encode()),
+            Transfer::Verify { part } => {
+                self.verify_part(part);
+                Ok(Transfer::Chunk { part, offset: part.len as usize, bytes: &[] }.encode())
+            }
             Transfer::Parts { .. } | Transfer::Chunk { .. } => return None,
         })
     }
@@ -47,6 +56,47 @@ impl<S: Store> Broker<S> {
             }),
         }
         Ok(None)
+    }
+
+    /// Runs one step of the background verification, unless storage is busy with other reads.
+    pub(crate) fn scrub_parts(&mut self) {
+        if !self.stopping && self.parked.loads.can_prefetch() {
+            for part in self.replication.scrub.step(self.now, self.log.kept()) {
+                self.verify_part(part);
+            }
+        }
+    }
+
+    fn verify_part(&mut self, part: PartId) {
+        if self.log.kept().contains(part) {
+            self.load(CacheMiss::Kept(KeptLoad::whole(part, Purpose::Verify)));
+        }
+    }
+
+    /// Counts a part as corrupt if a second read fails too.
+    pub(crate) fn on_part_load_failed(&mut self, load: KeptLoad) {
+        if load.purpose == Purpose::Verify {
+            self.log.on_part_unreadable(load.part);
+        } else if !self.log.kept().corrupt.contains_key(&load.part) {
+            self.verify_part(load.part);
+        }
+    }
+
+    /// Continues the repair of the corrupt parts.
+    #[inline]
+    pub(crate) fn drive_part_repair(&mut self) {
+        if !self.log.kept().corrupt.is_empty() && !self.stopping {
+            self.log.expire_delayed_loads(self.now.mono);
+            self.drive_slave(self.now);
+            #[cfg(feature = "raft")]
+            self.request_part_repair();
+        }
+    }
+
+    /// Returns a slave's next request for parts. A repair goes first, because readers may wait for it.
+    pub(super) fn poll_master_parts(&mut self) -> Option<Vec<u8>> {
+        let repair = self.replication.part_repair.poll(self.now.mono, &mut self.log, &[Replica::MASTER]);
+        repair.map(|(_, request)| request.encode()).or_else(|| self.poll_mirror())
     }
 
     /// Returns a replica's next request, and resumes what has waited for a round to complete.
@@ -78,6 +128,7 @@ impl<S: Store> Broker<S> {
             master.serves_parts = Some(response.is_success());
         } else if let Some(message) = Transfer::decode(response.body).filter(|_| response.is_success()) {
             self.replication.mirror.on_response(self.now.mono, &mut self.log, &message);
+            self.replication.part_repair.on_response(self.now.mono, &mut self.log, Replica::MASTER.id, &message);
         }
     }
 

@@ -31,7 +31,7 @@ impl World {
         store.execute(StoreRequest::DeleteSegments { new_start: start, queues: Vec::new() });
         for (id, mut bytes) in self.broker.log.store().parts.clone() {
             edit(&mut bytes);
-            recovered.restore_part(id, &Header::recover(id, &bytes));
+            recovered.restore_part(id, &Header::decode(&bytes).unwrap_or_else(|| Header::recover(id, &bytes)));
             store.parts.insert(id, bytes);
         }
         let mut world = Self::undrained(Broker::new(
@@ -60,6 +60,23 @@ impl World {
             Some(Reply::Queried { slices, .. }) => slices.len(),
             _ => 0,
         }
+    }
+
+    /// Reads all `count` messages of topic T. A pull ends before a record whose corruption is not known yet.
+    fn read_corrupt(&mut self, count: i64) -> String {
+        for offset in 0..count {
+            self.read("T", offset);
+        }
+        self.read("T", 0)
+    }
+
+    /// Returns the topic of each part that the broker has reported as corrupt.
+    fn corrupt_topics(&self) -> Vec<&str> {
+        let topics = self.events.iter().filter_map(|event| match event {
+            ServerEvent::KeptFileCorrupt { topic, .. } => Some(&**topic),
+            _ => None,
+        });
+        topics.collect()
     }
 
     fn commit_in(&mut self, topic: &str, offset: i64) {
@@ -349,13 +366,47 @@ fn a_flipped_bit_in_a_part_costs_one_message_at_most() {
     let first_record = Header::decode(part).expect("a header").index.end;
     for at in 0..part.len() {
         let mut damaged = world.with_parts_only(|bytes| bytes[at] ^= 4);
-        let read = damaged.read("T", 0);
-        let is_reported = at >= first_record && !damaged.broker.log.corrupt_ranges().is_empty();
+        let read = damaged.read_corrupt(3);
         assert!(
-            read == "0:a 1:b 2:c" || is_reported && ["1:b 2:c", "0:a 2:c", "0:a 1:b"].contains(&&*read),
+            read == "0:a 1:b 2:c" || at >= first_record && ["1:b 2:c", "0:a 2:c", "0:a 1:b"].contains(&&*read),
             "byte {at}: {read}"
         );
+        assert_eq!((damaged.corrupt_topics(), damaged.broker.log.corrupt_ranges()), (vec!["T"], &[][..]), "byte {at}");
     }
+}
+
+#[test]
+fn a_part_that_is_cut_inside_a_record_does_not_serve_that_record() {
+    let mut world = capped(&[MONTH]);
+    for body in ["a", "b"] {
+        world.send_with("T", body, &[("KEYS", "order-1")]);
+    }
+    world.flood();
+    let part = world.broker.log.store().parts.values().next().expect("a part");
+    let last_record = usize::midpoint(Header::decode(part).expect("a header").index.end, part.len());
+    for len in last_record..part.len() {
+        let mut damaged = world.with_parts_only(|bytes| bytes.truncate(len));
+        assert_eq!((&*damaged.read_corrupt(2), damaged.corrupt_topics()), ("0:a", vec!["T"]), "{len} bytes");
+    }
+}
+
+#[test]
+fn the_background_check_finds_an_unread_corrupt_part_and_notices_its_replacement() {
+    // This test covers guarantee STO-3.
+    let mut world = capped(&[MONTH]);
+    world.send_with("T", "a", &[]);
+    world.flood();
+    let flip = |world: &mut World| {
+        let part = world.broker.store_mut().parts.values_mut().next().expect("a part");
+        *part.last_mut().expect("a record") ^= 1;
+    };
+    flip(&mut world);
+    world.advance(MINUTE);
+    world.advance(10 * MINUTE);
+    assert_eq!((world.corrupt_topics(), world.broker.log.kept().corrupt.len()), (vec!["T"], 1));
+    flip(&mut world);
+    world.advance(24 * 60 * MINUTE);
+    assert_eq!((world.broker.log.kept().corrupt.len(), &*world.read("T", 0)), (0, "0:a"));
 }
 
 #[test]

@@ -19,12 +19,11 @@ impl ConsumeQueues {
         }
     }
 
-    /// Caches the result of a load. Returns whether the part has lost records to corruption.
-    pub fn on_part_loaded(&mut self, load: KeptLoad, bytes: &[u8]) -> bool {
-        let Some(header) = self.kept.on_loaded(load, bytes) else { return false };
+    /// Caches or verifies the result of a load.
+    pub fn on_part_loaded(&mut self, load: KeptLoad, bytes: &[u8]) {
+        let Some(header) = self.kept.on_loaded(load, bytes) else { return };
         self.add_part(load.part, &header);
         self.kept.on_loaded(load, bytes);
-        bytes.get(header.index.end..).map(crc32fast::hash) != Some(load.part.checksum)
     }
 
     fn update_minimums(&mut self, part: &Part) {

@@ -61,6 +61,16 @@ impl Span {
     }
 }
 
+/// The state of a part that does not match its checksums.
+#[derive(Debug, Default)]
+pub struct Corruption {
+    pub is_reported: bool,
+    /// Whether readers skip the corrupt records. Until then, they wait for a repair.
+    pub is_skipped: bool,
+    /// The replicas that were asked for the part in the current round of repairs.
+    pub asked: Vec<u64>,
+}
+
 /// All parts of a store.
 #[derive(Debug, Default)]
 pub struct Kept {
@@ -72,6 +82,8 @@ pub struct Kept {
     cache: read::Cache,
     /// The parts that are no longer served, but may still be stored.
     pub garbage: Vec<PartId>,
+    /// The served parts that are known to be corrupt.
+    pub corrupt: OrdMap<PartId, Corruption>,
 }
 
 impl Kept {
@@ -94,6 +106,28 @@ impl Kept {
 
     pub fn parts(&self) -> impl Iterator<Item = &Part> {
         self.parts.values().map(|part| &**part)
+    }
+
+    pub fn part(&self, id: PartId) -> Option<&Part> {
+        self.parts.get(&id).map(|part| &**part)
+    }
+
+    /// Returns the part after `id`, or the first one after the last.
+    pub fn next_part(&self, id: PartId) -> Option<PartId> {
+        let later = self.parts.range(id..).map(|(next, _)| *next).find(|next| *next > id);
+        later.or_else(|| self.parts.keys().next().copied())
+    }
+
+    /// Records that a part is corrupt, unless it is no longer served.
+    pub fn mark_corrupt(&mut self, id: PartId) {
+        if self.contains(id) {
+            self.corrupt.entry(id).or_default();
+        }
+    }
+
+    /// Returns whether readers skip the corrupt records of a part.
+    fn is_skipped(&self, id: PartId) -> bool {
+        self.corrupt.get(&id).is_some_and(|corruption| corruption.is_skipped)
     }
 
     pub fn part_count(&self) -> usize {
@@ -125,6 +159,7 @@ impl Kept {
         assert!(spans().all(|span| self.contains(span.part.id)), "a run has outlived its part");
         assert!(self.queues.values().all(|spans| !spans.is_empty() && spans.iter().is_sorted_by_key(Span::end)));
         assert!(self.garbage.iter().all(|id| !self.contains(*id)), "a part that is served awaits its deletion");
+        assert!(self.corrupt.keys().all(|id| self.contains(*id)));
     }
 
     fn ending_in(&self, topic_hash: u32, range: Range<LogPos>) -> impl DoubleEndedIterator<Item = &Part> {
@@ -132,13 +167,18 @@ impl Kept {
         self.parts.range(bound(range.start)..bound(range.end.max(range.start))).map(|(_, part)| &**part)
     }
 
-    /// Adds a part. Returns it with the parts that it replaces.
+    /// Adds a part, or replaces the header of a served one. Returns it with the parts that it replaces.
     pub(super) fn insert(&mut self, id: PartId, header: &Header) -> Vec<Arc<Part>> {
         let older = self.ending_in(id.topic_hash, id.from..LogPos(id.to.0.saturating_add(1)));
-        let covered = older.filter(|old| old.id == id || old.id.from >= id.from && old.topic == header.topic);
+        let is_new = !self.contains(id);
+        let covered = older.filter(|old| old.id == id || is_new && old.id.from >= id.from && old.topic == header.topic);
         let covered: Vec<PartId> = covered.map(|old| old.id).collect();
+        let corruption = self.corrupt.remove(&id);
         let mut changed: Vec<_> = covered.into_iter().filter_map(|old| self.remove(old)).collect();
         self.garbage.retain(|old| *old != id);
+        if header.is_corrupt {
+            self.corrupt.insert(id, corruption.unwrap_or_default());
+        }
         let intern = |name: &str| self.queues.get_key_value(name).map_or_else(|| name.into(), |(name, _)| name.clone());
         let queues = header.runs.iter().map(|run| intern(&run.queue)).collect();
         let (topic, index) = (header.topic.clone(), header.index.clone());
@@ -177,6 +217,7 @@ impl Kept {
         self.disk_bytes -= id.disk_bytes();
         self.digest = self.digest.wrapping_sub(digest_term(id));
         self.cache.forget(id);
+        self.corrupt.remove(&id);
         self.garbage.push(id);
         Some(part)
     }

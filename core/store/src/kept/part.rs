@@ -25,13 +25,9 @@ use crate::consume_queue::CqUnit;
 use crate::index::keys;
 use crate::light::block::{Fields, put_all, put_entries};
 use crate::light::{LightEntry, memberships};
+use crate::recovery::check::is_torn;
 
 pub(super) const MAX_RECORDS: usize = 4096;
-
-/// Returns the checksum of a part's records.
-fn checksum(part: &[u8]) -> Option<u32> {
-    part.get(Header::decode(part)?.index.end..).map(crc32fast::hash)
-}
 
 pub fn hash_topic(topic: &str) -> u32 {
     crc32fast::hash(topic.as_bytes())
@@ -63,6 +59,8 @@ pub struct Header {
     /// The bytes of the index. The records follow them.
     pub index: Range<usize>,
     pub runs: Vec<Run>,
+    /// Whether the part is known not to match its checksums. This is not stored.
+    pub is_corrupt: bool,
 }
 
 impl Header {
@@ -82,12 +80,23 @@ impl Header {
             let (is_first, last_at) = (fields.number()? == 1, LogPos(fields.number()?));
             runs.push(Run { queue, offsets, is_first, last_at, last_stored: time(fields)? });
         }
-        Some(Self { topic, oldest, newest, index, runs })
+        Some(Self { topic, oldest, newest, index, runs, is_corrupt: false })
     }
 
-    /// Returns the header of a whole part, even if it is corrupt. A part without a valid record belongs to no topic.
+    /// Verifies a whole part, and returns its header even if it is corrupt. A part with neither a valid header nor a valid
+    /// record belongs to no topic.
     pub fn recover(id: PartId, part: &[u8]) -> Self {
-        Self::decode(part).or_else(|| Self::decode(&rebuild(id, part)?.1)).unwrap_or_default()
+        if let Some(header) = Self::decode(part) {
+            return Self { is_corrupt: !header.matches(id, part), ..header };
+        }
+        let rebuilt = rebuild(id, part).and_then(|(_, bytes)| Self::decode(&bytes));
+        Self { is_corrupt: true, ..rebuilt.unwrap_or_default() }
+    }
+
+    /// Returns whether the index and the records of the part with this header match their checksums.
+    fn matches(&self, id: PartId, part: &[u8]) -> bool {
+        part.get(self.index.end..).map(crc32fast::hash) == Some(id.checksum)
+            && part.get(self.index.clone()).and_then(strip_checksum).is_some()
     }
 }
 
@@ -223,8 +232,14 @@ impl Builder {
 }
 
 pub fn is_intact(id: PartId, bytes: &[u8]) -> bool {
-    checksum(bytes) == Some(id.checksum)
-        && Header::decode(bytes).is_some_and(|header| bytes.get(header.index).and_then(strip_checksum).is_some())
+    Header::decode(bytes).is_some_and(|header| header.matches(id, bytes))
+}
+
+/// Returns the record at the start of `bytes` if it is valid. The end of a truncated part reads as zeros, which can replace
+/// a record's checksum together with its other properties.
+pub(super) fn valid_record(bytes: &[u8]) -> Option<Record<'_>> {
+    let (record, _) = Record::parse(bytes).ok()?;
+    (!is_torn(record.properties) && record.verify().is_ok()).then_some(record)
 }
 
 /// Returns the part with only its records before the position `end`.
@@ -233,12 +248,10 @@ pub fn before(id: PartId, end: LogPos, bytes: Vec<u8>) -> Option<(PartId, Vec<u8
 }
 
 /// Builds a part again from its valid records.
-pub(super) fn rebuild(id: PartId, mut bytes: &[u8]) -> Option<(PartId, Vec<u8>)> {
+pub fn rebuild(id: PartId, mut bytes: &[u8]) -> Option<(PartId, Vec<u8>)> {
     let (mut builder, mut topic, mut next) = (Builder::default(), None, id.from);
     while !bytes.is_empty() {
-        let record = Record::parse(bytes).ok().map(|(record, _)| record);
-        let Some(record) = record.filter(|record| (next..id.to).contains(&record.position) && record.verify().is_ok())
-        else {
+        let Some(record) = valid_record(bytes).filter(|record| (next..id.to).contains(&record.position)) else {
             bytes = &bytes[1..];
             continue;
         };

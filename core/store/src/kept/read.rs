@@ -5,7 +5,6 @@ use core::ops::{Range, RangeInclusive};
 
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::prelude::*;
-use skylark_core::record::Record;
 use skylark_core::time::Unix;
 
 use super::part::{self, Header, Index};
@@ -96,29 +95,50 @@ fn miss(part: PartId, range: Range<usize>, purpose: Purpose) -> CacheMiss {
     CacheMiss::Kept(KeptLoad { part, offset: range.start, len: range.len(), purpose })
 }
 
+fn rebuild_miss(part: PartId) -> CacheMiss {
+    CacheMiss::Kept(KeptLoad::whole(part, Purpose::Rebuild))
+}
+
 impl Kept {
     /// Shrinks the cache to `bytes`, but not below 1 MiB. The part that was loaded last stays cached even if it is larger.
     pub fn limit_cache(&mut self, bytes: usize) {
         self.cache.max_bytes = Some(bytes.clamp(MIN_CACHE_BYTES, CACHE_BYTES));
     }
 
-    fn index(&self, part: &Part, search: Option<LogPos>) -> Result<&Index, CacheMiss> {
+    fn index(&self, part: &Part, purpose: Purpose) -> Result<&Index, CacheMiss> {
         let loaded = self.cache.parts.iter().rfind(|loaded| loaded.id == part.id);
-        let loaded = loaded.ok_or_else(|| miss(part.id, part.index.clone(), Purpose::Index(search)))?;
-        loaded.index.as_ref().ok_or_else(|| miss(part.id, 0..part.id.len as usize, Purpose::Rebuild))
+        let loaded = loaded.ok_or_else(|| miss(part.id, part.index.clone(), purpose))?;
+        loaded.index.as_ref().ok_or_else(|| rebuild_miss(part.id))
     }
 
-    /// Caches the result of a load. If the part was corrupt, returns a header with its remaining records, which the caller
+    /// Caches the result of a load. If the part was rebuilt or is intact again, returns its new header, which the caller
     /// must insert before it calls this method again.
     pub(crate) fn on_loaded(&mut self, load: KeptLoad, bytes: &[u8]) -> Option<Header> {
         let (id, mut rebuilt) = (load.part, None);
         let part = self.parts.get(&id).filter(|_| !matches!(load.purpose, Purpose::Transfer(_)))?;
+        let (first_record, mut is_corrupt) = (part.index.end, false);
+        match load.purpose {
+            Purpose::Verify | Purpose::Rebuild => {
+                is_corrupt = !part::is_intact(id, bytes);
+                if !is_corrupt && self.corrupt.contains_key(&id) {
+                    return Header::decode(bytes);
+                }
+                if is_corrupt {
+                    self.mark_corrupt(id);
+                }
+                // A rebuild drops the corrupt records from their queues, so it must wait until the repair has failed.
+                if load.purpose == Purpose::Verify || is_corrupt && !self.is_skipped(id) {
+                    return None;
+                }
+            }
+            _ => {}
+        }
         let loaded = match (load.purpose, self.cache.take(id)) {
             (Purpose::Rebuild, _) => {
                 let (_, bytes) = part::rebuild(id, bytes).unwrap_or_default();
                 let header = Header::decode(&bytes).unwrap_or_default();
                 let index = bytes.get(header.index.clone()).and_then(|bytes| Index::decode(bytes, header.index.end));
-                rebuilt = Some(header);
+                rebuilt = Some(Header { is_corrupt, ..header });
                 Loaded { id, index: Some(index.unwrap_or_default()), windows: [(0, bytes)].into(), bytes: 0 }
             }
             (Purpose::Records, loaded) => {
@@ -126,11 +146,9 @@ impl Kept {
                 loaded.windows.insert(0, (load.offset, bytes.into()));
                 loaded
             }
-            (_, loaded) => loaded.unwrap_or_else(|| Loaded {
-                id,
-                index: Index::decode(bytes, part.index.end),
-                ..Loaded::default()
-            }),
+            (_, loaded) => {
+                loaded.unwrap_or_else(|| Loaded { id, index: Index::decode(bytes, first_record), ..Loaded::default() })
+            }
         };
         if let Purpose::Index(Some(at)) = load.purpose
             && loaded.index.is_some()
@@ -147,14 +165,16 @@ impl Kept {
     /// Reads the first `len` bytes of the record at `at`.
     #[cold]
     pub fn read<L: From<Vec<u8>>>(&self, at: LogPos, len: usize) -> ReadResult<L> {
-        let Some(read) = self.cache.parts.iter().rev().find_map(|loaded| Some(loaded.read(loaded.locate(at)?))) else {
+        let found = self.cache.parts.iter().rev().find_map(|loaded| Some((loaded.id, loaded.read(loaded.locate(at)?))));
+        let Some((id, read)) = found else {
             return self.search(at).map_or(ReadResult::Trimmed, ReadResult::Missing);
         };
-        let is_intact =
-            |bytes| Record::parse(bytes).is_ok_and(|(record, _)| record.position == at && record.verify().is_ok());
         match read {
-            Ok(bytes) if len <= bytes.len() && is_intact(bytes) => ReadResult::Ready(bytes[..len].to_vec().into()),
-            Ok(_) => ReadResult::Corrupt,
+            Ok(bytes) if part::valid_record(bytes).is_some_and(|record| record.position == at) => {
+                bytes.get(..len).map_or(ReadResult::Corrupt, |bytes| ReadResult::Ready(bytes.to_vec().into()))
+            }
+            Ok(_) if self.is_skipped(id) => ReadResult::Corrupt,
+            Ok(_) => ReadResult::Missing(rebuild_miss(id)),
             Err(missing) => ReadResult::Missing(missing),
         }
     }
@@ -168,7 +188,7 @@ impl Kept {
             for part in self.ending_in(topic_hash, at.plus(1)..LogPos(u64::MAX)).take(MAX_NESTED) {
                 if part.id.from <= at
                     && part.id > done
-                    && let Err(missing) = self.index(part, Some(at))
+                    && let Err(missing) = self.index(part, Purpose::Index(Some(at)))
                 {
                     return Some(missing);
                 }
@@ -178,7 +198,7 @@ impl Kept {
     }
 
     fn entries_of(&self, span: &Span, from: QueueOffset) -> Result<impl Iterator<Item = LightEntry>, CacheMiss> {
-        let (index, slot) = (self.index(&span.part, None)?, span.slot as usize);
+        let (index, slot) = (self.index(&span.part, Purpose::Index(None))?, span.slot as usize);
         Ok((slot + (from - span.first) as usize..slot + span.count as usize).map(|slot| {
             let entry = index.slots.get(slot).and_then(|number| index.entries.get(*number as usize));
             entry.copied().unwrap_or(LightEntry { unit: CqUnit::GAP, stored: Unix(0) })
@@ -227,7 +247,7 @@ impl Kept {
         let parts = self.ending_in(topic_hash, LogPos(0)..last.map_or(*before, |part| part.id.to.plus(1)));
         for part in parts.rev().filter(|part| part.topic == topic) {
             if part.id.from < *before && part.oldest <= *stored.end() && part.newest >= *stored.start() {
-                let index = self.index(part, None)?;
+                let index = self.index(part, Purpose::Index(None))?;
                 let numbers = index.keys.iter().rev().filter(|(other, _)| *other == hash);
                 let mut entries = numbers.filter_map(|(_, number)| index.entries.get(*number as usize));
                 if let Some(entry) = entries.find(|entry| entry.unit.at < *before && stored.contains(&entry.stored)) {

@@ -20,6 +20,9 @@ pub enum Transfer<'a> {
     Read { part: PartId, offset: usize, len: usize },
     /// Bytes of a part, or none if the sender cannot read it.
     Chunk { part: PartId, offset: usize, bytes: &'a [u8] },
+    /// Reports that the receiver's copy of a part arrived corrupt. The response is a [`Self::Chunk`] at the part's end.
+    /// Earlier releases ignore or refuse this message.
+    Verify { part: PartId },
 }
 
 impl<'a> Transfer<'a> {
@@ -42,6 +45,10 @@ impl<'a> Transfer<'a> {
                 put_all(&mut out, &part.numbers());
                 out.extend_from_slice(bytes);
             }
+            Self::Verify { part } => {
+                put_all(&mut out, &[4, 0]);
+                put_all(&mut out, &part.numbers());
+            }
         }
         out
     }
@@ -60,6 +67,7 @@ impl<'a> Transfer<'a> {
             }
             (2, offset) => Self::Read { offset: offset as usize, len: fields.number()? as usize, part: part(fields)? },
             (3, offset) => Self::Chunk { offset: offset as usize, part: part(fields)?, bytes: fields.0 },
+            (4, _) => Self::Verify { part: part(fields)? },
             _ => return None,
         })
     }

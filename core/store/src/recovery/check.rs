@@ -102,6 +102,6 @@ pub(crate) fn next_candidate(bytes: &[u8]) -> usize {
 
 /// Returns whether a record was only partly written, so that its CRC property is missing. Unwritten bytes are zeros,
 /// and valid properties never end in a zero byte.
-fn is_torn(properties: &str) -> bool {
+pub(crate) fn is_torn(properties: &str) -> bool {
     properties.ends_with('\0')
 }

@@ -5,13 +5,14 @@
 //! archive leaves no files behind.
 
 mod checkpointed;
+mod expired;
 mod online;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fmt, fs};
 
 use skylark_core::ids::LogPos;
@@ -29,6 +30,7 @@ use skylark_store::light::{LightCheckpoint, LightQueues};
 use skylark_store::recovery::{RecoveredStore, RecoveryProgress};
 use skylark_store::{SavedTables, StoreError, Table, UnitRun};
 
+use self::expired::ExpiredMessages;
 pub use self::online::export_online;
 use super::dir::{OpenError, StoreDir};
 use super::disk_limit::{DiskGuard, LimitExceeded};
@@ -313,7 +315,8 @@ fn write_archive<F: FileSystem>(
     };
     archived.into_iter().try_for_each(|(table, content)| put(Section::Table(table, content)))?;
     if header.kept {
-        export_parts(kept, header, parts, |id, bytes| progress(0, total).and_then(|()| put(Section::Kept(id, bytes))))?;
+        let put_part = |id, bytes| progress(0, total).and_then(|()| put(Section::Kept(id, bytes)));
+        warnings.extend(export_parts(kept, header, parts, put_part)?);
     }
     let corrupt = scan_log(log, header, |at, records| {
         progress(at.0 - header.first.0, total)?;
@@ -331,14 +334,14 @@ fn write_archive<F: FileSystem>(
 }
 
 /// Exports the parts that precede the log. A running broker may merge or delete them meanwhile, so the newest ones go first:
-/// a deletion then cannot leave a gap.
+/// a deletion then cannot leave a gap. Returns a warning for each corrupt part, of which it exports the valid records.
 fn export_parts<F: FileSystem>(
     kept: &KeptFiles<'_, F>,
     header: Header,
     mut parts: BTreeSet<PartId>,
     mut put: impl FnMut(PartId, Vec<u8>) -> Result<(), TransferError>,
-) -> Result<(), TransferError> {
-    let mut done = BTreeSet::new();
+) -> Result<Vec<String>, TransferError> {
+    let (mut done, mut warnings) = (BTreeSet::new(), Vec::new());
     // A listing can miss a part that is merged at that moment, so repeat it until it has nothing new.
     loop {
         for id in parts.into_iter().rev().filter(|id| id.from < header.first) {
@@ -346,12 +349,19 @@ fn export_parts<F: FileSystem>(
                 continue;
             };
             done.insert((id.topic_hash, id.from, id.to.min(header.first)));
-            part::before(id, header.first, bytes).map_or(Ok(()), |(id, bytes)| put(id, bytes))?;
+            let valid = if part::is_intact(id, &bytes) {
+                Some((id, bytes))
+            } else {
+                warnings.push(format!("corruption: kept/{id} is corrupt; exported only its valid records"));
+                part::rebuild(id, &bytes)
+            };
+            let exported = valid.and_then(|(id, bytes)| part::before(id, header.first, bytes));
+            exported.map_or(Ok(()), |(id, bytes)| put(id, bytes))?;
         }
         parts = kept.list().map_err(TransferError::Store)?;
         parts.retain(|id| id.from < header.first && !done.contains(&(id.topic_hash, id.from, id.to.min(header.first))));
         if parts.is_empty() {
-            return Ok(());
+            return Ok(warnings);
         }
     }
 }
@@ -363,7 +373,7 @@ pub struct Imported {
     pub messages: u64,
     /// Size of the log, in bytes.
     pub log: u64,
-    /// Warnings about corruption that the source store had.
+    /// Warnings about corruption that the source store had, and about messages that retention will delete.
     pub warnings: Vec<String>,
     /// The generated name of the JavaScript broker that wrote the archive.
     pub broker_name: Option<String>,
@@ -447,6 +457,8 @@ fn build(
     let Some(mut importer) = importer else { return Err(ArchiveError::Truncated.into()) };
     let (ends, log) = (std::mem::take(&mut importer.ends), importer.header.end.0 - importer.header.first.0);
     let (segment_times, has_log) = (std::mem::take(&mut importer.segment_times), importer.header.end > LogPos(0));
+    let mut warnings = std::mem::take(&mut importer.warnings);
+    warnings.extend(importer.expired.warnings());
     let on_scanned = |scanned| progress("checking", scanned, log);
     let mut recovered =
         if let Some(recovered) = importer.finish(&delay_levels, on_scanned).map_err(TransferError::Store)? {
@@ -465,7 +477,7 @@ fn build(
         fs::remove_file(first_segment).map_err(TransferError::Store)?;
     }
     recovered.report.rebuilt = false;
-    let mut warnings = recovery_warnings(&recovered);
+    warnings.extend(recovery_warnings(&recovered));
     for (topic, queue_id, end) in ends {
         let max = recovered.queues.topic_key(&topic).map_or(0, |key| recovered.queues.bounds(key, queue_id).max);
         if max < end {
@@ -516,6 +528,8 @@ struct Importer {
     entries_end: LogPos,
     /// The end of the last Raft entry that the checkpoint of the source store covered.
     checkpointed: LogPos,
+    expired: ExpiredMessages,
+    warnings: Vec<String>,
 }
 
 impl Importer {
@@ -544,6 +558,8 @@ impl Importer {
             ends: Vec::new(),
             entries_end: first,
             checkpointed: first,
+            expired: ExpiredMessages::default(),
+            warnings: Vec::new(),
         })
     }
 
@@ -554,7 +570,12 @@ impl Importer {
 
     fn write_section(&mut self, section: Section) -> io::Result<()> {
         match section {
-            Section::Table(table, bytes) => tables::write(&self.store_dir.files, &self.store_dir.path, table, &bytes),
+            Section::Table(table, bytes) => {
+                if table == Table::Topics {
+                    self.expired = ExpiredMessages::new(&bytes, SystemTime::now());
+                }
+                tables::write(&self.store_dir.files, &self.store_dir.path, table, &bytes)
+            }
             Section::Log(at, mut bytes) => {
                 self.written_end = at.plus(bytes.len() as u64);
                 let latest = self.segment_times.entry(at.0 - at.0 % self.header.segment).or_insert(Unix(0));
@@ -562,6 +583,7 @@ impl Importer {
                 while let Ok((record, _)) = Record::parse(&bytes[next..]) {
                     next += record.size();
                     self.records += 1;
+                    self.expired.add(record.topic, record.stored_at);
                     *latest = record.stored_at.max(*latest);
                     if record.topic == RAFT_TOPIC {
                         self.entries_end = at.plus(next as u64);
@@ -583,6 +605,13 @@ impl Importer {
             }
             Section::Light(part) => self.light.write(&part),
             Section::Kept(id, bytes) => {
+                // Earlier releases export a part without verifying it.
+                if !part::is_intact(id, &bytes) {
+                    self.warnings.push(format!(
+                        "corruption: kept/{id} was corrupt in the exported store, so readers skip its corrupt messages; replace it with a replica's file of the same name"
+                    ));
+                }
+                self.expired.add_part(&bytes, self.header.first);
                 let kept = KeptFiles(&self.store_dir.files, &self.store_dir.path);
                 kept.mark_used().and_then(|()| kept.put(&[(id, bytes)]))
             }

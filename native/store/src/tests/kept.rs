@@ -1,9 +1,11 @@
 //! Tests the files of kept records, and reads of pages that are not in memory.
 
 use skylark_core::record::Record;
-use skylark_store::kept::{Builder, KeptWrite, PartId};
+use skylark_store::kept::{Builder, Header, KeptLoad, KeptWrite, PartId, Purpose};
 
 use super::*;
+use crate::archive::{export, import};
+use crate::disk_limit::DiskGuard;
 use crate::kept::KeptFiles;
 
 fn part(offset: u64) -> (PartId, Vec<u8>) {
@@ -26,7 +28,7 @@ fn store_with_parts() -> TempDir {
 #[test]
 fn the_format_of_a_part_is_stable() {
     let (id, bytes) = part(7);
-    let records = skylark_store::kept::Header::decode(&bytes).expect("a header").index.end;
+    let records = Header::decode(&bytes).expect("a header").index.end;
     assert_eq!(
         format!("{id} {}", bytes[..records].escape_ascii()),
         r#"330c7795-0000000000001b58-0000000000001bdc-c2-f9a882d1 \x00\x00\x00\"\x01K\xd8\x86\x96\xff\xbc1\xd8\x86\x96\xff\xbc1\x18\x03K:0\x07\x01\x00\xd86\xd8\x86\x96\xff\xbc1\xf2\x95y\x84\x01\xd86\x84\x01\xe8\x01\xd8\x86\x96\xff\xbc1\x01\x00\xa7\xd4\xc9!\x00wnV<"#
@@ -68,6 +70,25 @@ fn lost_and_corrupt_parts_are_reported() {
 }
 
 #[test]
+fn a_store_opens_after_the_repair_of_a_part_whose_file_was_removed_while_it_ran() {
+    let (dir, id) = (store_with_parts(), part(1).0);
+    let store = open_with(&dir.0, SIZE);
+    fs::remove_file(dir.0.join("kept").join(id.to_string())).expect("removed");
+    let miss = CacheMiss::Kept(KeptLoad::whole(id, Purpose::Verify));
+    store.backend.execute(StoreRequest::Load { id: LoadId(1), miss });
+    stored(store.backend.execute(StoreRequest::Kept(KeptWrite::Put(vec![part(1)])))).expect("written");
+    drop(store);
+    assert_eq!(open_with(&dir.0, SIZE).recovered.queues.kept.part_count(), 3);
+}
+
+#[test]
+fn a_truncated_part_is_found_at_startup() {
+    let (dir, (id, bytes)) = (store_with_parts(), part(1));
+    fs::write(dir.0.join("kept").join(id.to_string()), &bytes[..bytes.len() - 30]).expect("written");
+    assert_eq!(open_with(&dir.0, SIZE).recovered.queues.kept.corrupt.keys().collect::<Vec<_>>(), [&id]);
+}
+
+#[test]
 fn a_failed_flush_fails_a_large_write_of_parts_where_syncfs_would_hide_it() {
     let (dir, files) = (TempDir::new(), Faulty::default());
     let (kept, parts) = (KeptFiles(&files, &dir.0), (0..40).map(part).collect::<Vec<_>>());
@@ -78,6 +99,50 @@ fn a_failed_flush_fails_a_large_write_of_parts_where_syncfs_would_hide_it() {
     assert_eq!(kept.list().expect("listed").len(), 0);
     kept.put(&parts).expect("written");
     assert_eq!(kept.list().expect("listed").len(), 40);
+}
+
+#[test]
+fn an_export_reports_a_corrupt_part_and_leaves_out_only_its_corrupt_records() {
+    let (dir, target, (id, mut bytes)) = (store_with_parts(), TempDir::new(), part(1));
+    *bytes.last_mut().expect("a record") ^= 1;
+    fs::write(dir.0.join("kept").join(id.to_string()), bytes).expect("written");
+    let mut archive = Vec::new();
+    let exported = export(&open_with(&dir.0, SIZE), &mut archive, DiskGuard::default(), |_, _| ()).expect("exported");
+    assert_eq!(exported.warnings, [format!("corruption: kept/{id} is corrupt; exported only its valid records")]);
+    import(&target.0, &mut &archive[..], DelayLevels::default(), DiskGuard::default(), |_, _, _| ()).expect("imported");
+    let imported = KeptFiles(&OsFileSystem::default(), &target.0).list().expect("listed");
+    assert_eq!(imported, [part(0).0, part(2).0].into());
+}
+
+#[test]
+fn an_import_reports_corrupt_parts_and_messages_beyond_their_retention() {
+    use skylark_core::wire::body::TopicConfigTable;
+    use skylark_store::archive::{self, Section, Writer};
+
+    let import_with = |hours: &str, parts: Vec<(PartId, Vec<u8>)>| {
+        let mut topic = skylark_core::testing::topic_config("K", 1);
+        topic.attributes.push(("reserve.time".into(), hours.into()));
+        let table = (Table::Topics, TopicConfigTable { topics: vec![topic], ..TopicConfigTable::default() }.encode());
+        let (first, log) = (LogPos(SIZE), conformance::sample(LogPos(SIZE), "T", 0, 0, b"body"));
+        let end = first.plus(log.len() as u64);
+        let header = archive::Header { segment: SIZE, first, end, light: false, kept: true };
+        let (mut writer, mut bytes) = Writer::new(&header, std::slice::from_ref(&table));
+        let parts = parts.into_iter().map(|(id, bytes)| Section::Kept(id, bytes));
+        for section in
+            [Section::Table(table.0, table.1)].into_iter().chain(parts).chain([Section::Log(first, log), Section::End])
+        {
+            bytes.extend(writer.section(&section));
+        }
+        let (dir, levels) = (TempDir::new(), DelayLevels::default());
+        import(&dir.0, &mut &bytes[..], levels, DiskGuard::default(), |_, _, _| ()).expect("imported").warnings
+    };
+    assert_eq!(import_with("2147483647", vec![part(0), part(1)]), [""; 0]);
+    let expired = import_with("2160", vec![part(0), part(1)]);
+    assert!(expired.len() == 1 && expired[0].contains("topic K has ended for 2 of its messages"), "{expired:?}");
+    let (id, mut bytes) = part(1);
+    *bytes.last_mut().expect("a record") ^= 1;
+    let corrupt = import_with("2147483647", vec![part(0), (id, bytes)]);
+    assert!(corrupt.len() == 1 && corrupt[0].contains(&format!("kept/{id} was corrupt")), "{corrupt:?}");
 }
 
 #[test]

@@ -28,6 +28,7 @@ impl World {
             (StoreRequest::Kept(KeptWrite::Put(_)), _) => self.cover("records kept beyond their segment"),
             (StoreRequest::Load { miss: CacheMiss::Kept(load), .. }, broker) => match load.purpose {
                 Purpose::Transfer(_) => self.cover("kept records copied to a replica"),
+                Purpose::Verify => {}
                 _ if broker.is_some_and(|broker| self.oracle.must_keep(broker, &topic_name(0), u64::MAX)) => {
                     self.cover("kept history checked");
                 }

@@ -155,7 +155,7 @@ impl<S: Store> Broker<S> {
             _ if master.serves_parts == Some(true)
                 && (master.awaits_parts || matches!(master.fetch, FetchState::Up(_))) =>
             {
-                let Some(request) = self.poll_mirror() else { return };
+                let Some(request) = self.poll_master_parts() else { return };
                 body = request;
                 MasterQuery::Parts
             }

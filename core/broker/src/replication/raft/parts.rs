@@ -1,9 +1,13 @@
-//! Copies the leader's kept records to a follower.
+//! Copies the leader's kept records to a follower, and repairs corrupt ones from any peer.
+
+use alloc::vec::Vec;
 
 use super::node::{NodeState, RaftNode};
-use super::peers::PeerMessage;
+use super::peers::{Peer, PeerMessage};
 use crate::Broker;
 use crate::raft_frame::{KEPT_VERSION, RaftPayload};
+use crate::replication::part_repair::Replica;
+use skylark_core::machine::LinkState;
 use skylark_store::kept::transfer::Transfer;
 use skylark_store::kept::{KeptLoad, Purpose};
 use skylark_store::{CacheMiss, Store};
@@ -38,15 +42,29 @@ impl<S: Store> Broker<S> {
         self.send_to_peers();
     }
 
+    pub(crate) fn request_part_repair(&mut self) {
+        let Some(node) = &mut self.replication.raft else { return };
+        let has_parts = |peer: &Peer| peer.version.is_none_or(|version| version >= KEPT_VERSION);
+        let peers = node.peers.0.iter().filter(|(_, peer)| has_parts(peer));
+        let replicas: Vec<_> =
+            peers.map(|(id, peer)| Replica { id: *id, is_connected: matches!(peer.state, LinkState::Up(_)) }).collect();
+        if let Some((to, request)) = self.replication.part_repair.poll(self.now.mono, &mut self.log, &replicas) {
+            node.peers.enqueue_control(to, node.encode_frame(RaftPayload::Parts(&request.encode())));
+            self.send_to_peers();
+        }
+    }
+
     pub(super) fn on_peer_parts(&mut self, from: u64, message: &[u8]) {
         let Some(message) = Transfer::decode(message) else { return };
         match self.serve_parts(&message, Some(from)) {
             Some(Ok(response)) => self.send_parts_to_peer(from, &response),
             Some(Err(load)) => self.load(CacheMiss::Kept(load)),
-            None if self.parts_source() == Some(from) => {
-                self.replication.mirror.on_response(self.now.mono, &mut self.log, &message);
+            None => {
+                if self.parts_source() == Some(from) {
+                    self.replication.mirror.on_response(self.now.mono, &mut self.log, &message);
+                }
+                self.replication.part_repair.on_response(self.now.mono, &mut self.log, from, &message);
             }
-            None => {}
         }
     }
 
