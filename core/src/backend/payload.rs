@@ -159,6 +159,9 @@ pub enum Purpose {
     /// The index, and the position that the reader looks for if it does not know its topic.
     Index(Option<LogPos>),
     Records,
+    /// The index, for a search for the key with this hash. A backend that knows that the part lacks the key may return no
+    /// bytes instead.
+    Key(u32),
     /// The whole part, because a reader found its index or a record corrupt.
     Rebuild,
     /// The whole part, only to compare it with its checksums.

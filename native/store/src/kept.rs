@@ -1,15 +1,17 @@
 //! The files of the [kept records](skylark_store::kept), in `kept/`. Each holds one part, and is named after its ID.
+//! A [key filter](super::key_filter) may follow the part.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
 use skylark_store::checkpoint::with_kept_format;
-use skylark_store::kept::{Header, KeptLoad, PartId, part};
+use skylark_store::kept::{Header, KeptLoad, PartId, Purpose, part};
 use skylark_store::recovery::RecoveredStore;
 
 use super::OpenError;
 use super::fs::{self, File, FileSystem, ignore_not_found};
+use super::key_filter::KeyFilter;
 
 pub const DIR: &str = "kept";
 /// A file that makes every checkpoint have the format of a store with parts. Its length is a lower bound on their number,
@@ -135,7 +137,21 @@ impl<F: FileSystem> KeptFiles<'_, F> {
     }
 
     pub fn load(&self, load: KeptLoad) -> io::Result<Vec<u8>> {
-        Ok(ignore_not_found(self.read_range(load.part, load.offset, load.len))?.unwrap_or_else(|| vec![0; load.len]))
+        let file = ignore_not_found(self.0.open(&self.path(load.part), false))?;
+        let Some(file) = file else { return Ok(vec![0; load.len]) };
+        let read = || {
+            let mut bytes = vec![0; load.len];
+            fs::read_or_zeros(&file, &mut bytes, load.offset as u64).map(|()| bytes)
+        };
+        let (Purpose::Key(hash), Some(filter)) = (load.purpose, KeyFilter::new(load.part, load.len)) else {
+            return read();
+        };
+        match filter.may_contain(&file, hash) {
+            Some(true) => read(),
+            Some(false) => Ok(Vec::new()),
+            // The filter is corrupt, or an earlier release wrote the file. If the write fails, the next search repeats it.
+            None => read().inspect(|index| _ = filter.write(&file, index)),
+        }
     }
 
     pub fn exists(&self, id: PartId) -> io::Result<bool> {
@@ -153,6 +169,8 @@ impl<F: FileSystem> KeptFiles<'_, F> {
             let flushes_each = parts.len() <= MAX_FILE_FLUSHES;
             for (id, bytes) in parts {
                 let file = fs::write(self.0, &temporary(id), bytes)?;
+                let index = Header::decode(bytes).and_then(|header| bytes.get(header.index)).unwrap_or_default();
+                KeyFilter::new(*id, index.len()).map_or(Ok(()), |filter| filter.write(&file, index))?;
                 if flushes_each {
                     file.sync_data()?;
                 }

@@ -43,6 +43,7 @@ mod flush_mark;
 pub mod fs;
 mod index;
 mod kept;
+mod key_filter;
 mod light;
 #[cfg(unix)]
 mod mmap;

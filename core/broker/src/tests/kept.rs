@@ -8,7 +8,7 @@ use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::body::storage::PREVIOUS_RETENTION;
 use skylark_core::wire::request::{Admin, Body, Group, QueryMessage};
 use skylark_store::StoreError;
-use skylark_store::kept::{Header, KeptWrite};
+use skylark_store::kept::{Header, KeptLoad, KeptWrite, Purpose};
 
 const CAP: u64 = 6 << 20;
 const MONTH: (&str, &str) = ("reserve.time", "720");
@@ -407,6 +407,30 @@ fn the_background_check_finds_an_unread_corrupt_part_and_notices_its_replacement
     flip(&mut world);
     world.advance(24 * 60 * MINUTE);
     assert_eq!((world.broker.log.kept().corrupt.len(), &*world.read("T", 0)), (0, "0:a"));
+}
+
+#[test]
+fn a_key_query_skips_the_parts_that_the_backend_rules_out() {
+    let mut world = capped(&[MONTH]);
+    world.send_with("T", "a", &[("KEYS", "order-1")]);
+    world.send_large("T", 20);
+    world.flood();
+    let mut world = world.with_parts_only(|_| ());
+    let first = world.broker.log.kept().parts().next().expect("a part").id;
+    let (mut before, mut excluded) = (world.broker.log.start(), 0);
+    let found = loop {
+        let load: KeptLoad =
+            match world.broker.log.kept().find_key(("T", "order-1"), &(Unix(0)..=Unix(i64::MAX)), &mut before) {
+                Ok(found) => break found,
+                Err(CacheMiss::Kept(load)) if matches!(load.purpose, Purpose::Key(_)) => load,
+                Err(other) => panic!("unexpected load: {other:?}"),
+            };
+        let bytes = if load.part == first { load.slice(&world.broker.log.store().parts[&first]) } else { Vec::new() };
+        excluded += usize::from(bytes.is_empty());
+        world.broker.log.on_part_loaded(load, &bytes);
+    };
+    assert!(excluded > 1);
+    assert_eq!((found, excluded + 1), (Some(first.from), world.broker.log.kept().part_count()));
 }
 
 #[test]

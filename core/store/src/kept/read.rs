@@ -44,6 +44,8 @@ pub(super) struct Cache {
     max_bytes: Option<usize>,
     /// Positions that readers look for, each with the last part that did not have it.
     searches: VecDeque<(LogPos, PartId)>,
+    /// The key hash and the part of the last load that found the key absent. Its readers resume before the next load ends.
+    absent_key: Option<(u32, PartId)>,
 }
 
 impl Cache {
@@ -118,6 +120,10 @@ impl Kept {
         let part = self.parts.get(&id).filter(|_| !matches!(load.purpose, Purpose::Transfer(_)))?;
         let (first_record, mut is_corrupt) = (part.index.end, false);
         match load.purpose {
+            Purpose::Key(hash) if bytes.is_empty() => {
+                self.cache.absent_key = Some((hash, id));
+                return None;
+            }
             Purpose::Verify | Purpose::Rebuild => {
                 is_corrupt = !part::is_intact(id, bytes);
                 if !is_corrupt && self.corrupt.contains_key(&id) {
@@ -246,8 +252,9 @@ impl Kept {
         let last = self.ending_in(topic_hash, *before..LogPos(u64::MAX)).take(MAX_NESTED).last();
         let parts = self.ending_in(topic_hash, LogPos(0)..last.map_or(*before, |part| part.id.to.plus(1)));
         for part in parts.rev().filter(|part| part.topic == topic) {
-            if part.id.from < *before && part.oldest <= *stored.end() && part.newest >= *stored.start() {
-                let index = self.index(part, Purpose::Index(None))?;
+            let is_in_range = part.id.from < *before && part.oldest <= *stored.end() && part.newest >= *stored.start();
+            if is_in_range && self.cache.absent_key != Some((hash, part.id)) {
+                let index = self.index(part, Purpose::Key(hash))?;
                 let numbers = index.keys.iter().rev().filter(|(other, _)| *other == hash);
                 let mut entries = numbers.filter_map(|(_, number)| index.entries.get(*number as usize));
                 if let Some(entry) = entries.find(|entry| entry.unit.at < *before && stored.contains(&entry.stored)) {

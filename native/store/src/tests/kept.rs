@@ -1,6 +1,7 @@
 //! Tests the files of kept records, and reads of pages that are not in memory.
 
 use skylark_core::record::Record;
+use skylark_store::index::keys;
 use skylark_store::kept::{Builder, Header, KeptLoad, KeptWrite, PartId, Purpose};
 
 use super::*;
@@ -143,6 +144,35 @@ fn an_import_reports_corrupt_parts_and_messages_beyond_their_retention() {
     *bytes.last_mut().expect("a record") ^= 1;
     let corrupt = import_with("2147483647", vec![part(0), (id, bytes)]);
     assert!(corrupt.len() == 1 && corrupt[0].contains(&format!("kept/{id} was corrupt")), "{corrupt:?}");
+}
+
+#[test]
+fn a_key_filter_spares_the_index_and_is_rebuilt_if_it_is_missing_or_corrupt() {
+    let (dir, files, mut builder) = (TempDir::new(), OsFileSystem::default(), Builder::default());
+    for n in 0..1000 {
+        let bytes = conformance::keyed(LogPos(n * 1000), "K", 0, n, &format!("order-{n}"), b"body");
+        builder.add("K", &Record::parse(&bytes).expect("a record").0);
+    }
+    let (kept, (id, bytes)) = (KeptFiles(&files, &dir.0), builder.finish("K").expect("a part"));
+    kept.mark_used().and_then(|()| kept.put(&[(id, bytes.clone())])).expect("written");
+    let index = Header::decode(&bytes).expect("a header").index;
+    let needs_index = |n: &u32| {
+        let purpose = Purpose::Key(keys::hash("K", &format!("order-{n}")));
+        let loaded = kept.load(KeptLoad { part: id, offset: index.start, len: index.len(), purpose }).expect("read");
+        assert!(loaded.is_empty() || loaded == bytes[index.clone()]);
+        !loaded.is_empty()
+    };
+    assert_eq!((0..1000).filter(needs_index).count(), 1000);
+    let false_positives = (1000..6000).filter(needs_index).count();
+    assert!(false_positives <= 5, "{false_positives}");
+    assert_eq!(kept.read(id).expect("read"), bytes);
+
+    let path = dir.0.join("kept").join(id.to_string());
+    let complete = fs::read(&path).expect("read");
+    for filter in [Vec::new(), vec![0; complete.len() - bytes.len()]] {
+        fs::write(&path, [&bytes[..], &filter].concat()).expect("written");
+        assert!(needs_index(&7) && fs::read(&path).expect("read") == complete);
+    }
 }
 
 #[test]
