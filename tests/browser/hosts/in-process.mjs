@@ -198,6 +198,27 @@ test("maxLogBytes bounds the file, and a cache smaller than a message serves eve
   assert.ok([74n, 75n].includes(value.offset));
 });
 
+test("deleted data leaves the database and its write-ahead log within a minute", async (t) => {
+  const { openSqliteFile } = await import(new URL("sqlite-drivers.js", import.meta.resolve("skylark-mq/server")).href);
+  t.mock.timers.enable({ apis: ["setTimeout"] });
+  const path = newPath();
+  const storage = await openSqliteFile(path);
+  t.after(() => storage.close());
+  const commit = (change) => {
+    const transaction = storage.begin();
+    change(transaction);
+    return transaction.commit(true);
+  };
+  const isStored = () => [path, `${path}-wal`].some((file) => readFileSync(file).includes("secret"));
+  await commit((transaction) => transaction.put("log", 0, Buffer.from("secret".repeat(20_000))));
+  t.mock.timers.tick(60_000);
+  await commit((transaction) => transaction.put("log", 1, Buffer.from("secret")));
+  await commit((transaction) => transaction.deleteRange("log", 0, 2));
+  assert.ok(isStored());
+  t.mock.timers.tick(60_000);
+  assert.ok(!isStored());
+});
+
 test("a topic with a retention outlives other traffic, a reopening and an import", async (t) => {
   const options = { storage: newPath(), maxLogBytes: 10 * MIB, residentBytes: 0 };
   const audit = { queues: 1, attributes: { "reserve.time": "720" } };

@@ -37,7 +37,7 @@ export async function openSqliteFile(path: string): Promise<SqliteStorage> {
     // In this locking mode, the connection keeps the lock of its first write. The operating system releases the lock.
     driver.exec("PRAGMA locking_mode = EXCLUSIVE; BEGIN EXCLUSIVE; COMMIT");
     // macOS needs `fullfsync` to flush the disk's cache.
-    driver.exec(`PRAGMA fullfsync = ON; PRAGMA secure_delete = OFF; PRAGMA journal_size_limit = ${WAL_BYTES}`);
+    driver.exec(`PRAGMA fullfsync = ON; PRAGMA journal_size_limit = ${WAL_BYTES}`);
   } catch (cause) {
     driver?.close();
     throw openError(path, cause);

@@ -4,6 +4,9 @@
 // unused pages. A rollback journal needs space only for the pages whose contents the transaction replaces. The database
 // therefore uses a WAL only while the disk has ample space. A reserve file provides the space for the last checkpoint
 // and for the journal, so that deletions and progress can still be committed.
+//
+// With a WAL, SQLite overwrites deleted data with zeros, and a timer then empties the WAL, which has the old pages. With
+// a rollback journal, SQLite leaves freed pages as they are, because the journal would need space for all of them.
 
 import { nextTask } from "./next-task.js";
 import { type CommitOptions, type Database, type DiskSpace, isDiskFull, type SqlValue } from "./sqlite.js";
@@ -14,6 +17,8 @@ const MIN_FREE_FOR_WAL = 64 << 20;
 const RESERVE_BYTES = 5 << 20;
 /** On a small disk, the reserve file takes at most this fraction. */
 const MAX_RESERVE_FRACTION = 1 / 16;
+/** Maximum time from a commit until the data that it deleted has left the files, in ms. */
+const ERASE_DELAY_MS = 60_000;
 const BLOCK_BYTES = 64 << 10;
 /** SQLite's default for `max_page_count`. */
 const MAX_PAGES = 0xffff_fffe;
@@ -47,6 +52,7 @@ export class FileDatabase implements Database {
   #usesWal: boolean | undefined;
   #isDurable: boolean | undefined;
   #isReserveComplete = false;
+  #eraseTimer: ReturnType<typeof setTimeout> | undefined;
 
   constructor(path: string, driver: Driver, fs: FileSystem) {
     this.name = path;
@@ -73,8 +79,22 @@ export class FileDatabase implements Database {
     } finally {
       this.#fillReserve(disk);
     }
+    this.#scheduleErasure();
     // The commit blocked the event loop. Let the requests that arrived meanwhile share the next one.
     return new Promise(nextTask);
+  }
+
+  #scheduleErasure(): void {
+    if (this.#eraseTimer !== undefined) return;
+    this.#eraseTimer = setTimeout(() => {
+      this.#eraseTimer = undefined;
+      try {
+        this.#driver.exec("PRAGMA wal_checkpoint(TRUNCATE)");
+      } catch {
+        // The next commit reports a failure of the disk, and starts another attempt.
+      }
+    }, ERASE_DELAY_MS);
+    unref(this.#eraseTimer);
   }
 
   #runWithReserve(statements: () => void, isRefusable: boolean): void {
@@ -94,6 +114,7 @@ export class FileDatabase implements Database {
     if (usesWal === this.#usesWal) return;
     // PERSIST keeps the journal's disk space between transactions.
     this.#driver.exec(`PRAGMA journal_mode = ${usesWal ? "WAL" : "PERSIST"}`);
+    this.#driver.exec(`PRAGMA secure_delete = ${usesWal ? "ON" : "FAST"}`);
     [this.#usesWal, this.#isDurable] = [usesWal, undefined];
   }
 
@@ -159,7 +180,14 @@ export class FileDatabase implements Database {
   }
 
   close(): void {
+    clearTimeout(this.#eraseTimer);
     for (const statement of this.#statements.values()) statement.finalize?.();
     this.#driver.close();
   }
+}
+
+/** Lets the process exit while `timer` is pending. Deno's timers can be numbers. */
+function unref(timer: unknown): void {
+  if (typeof timer === "number") (globalThis as { Deno?: { unrefTimer(id: number): void } }).Deno?.unrefTimer(timer);
+  else (timer as { unref?(): void }).unref?.();
 }
