@@ -2,21 +2,20 @@
 
 use super::{ConsumeQueues, MAX_QUEUES, TopicKey};
 use crate::is_valid_topic;
-use crate::kept::{Header, KeptLoad, Part, PartId};
+use crate::kept::{Header, KeptLoad, PartId};
 use crate::recovery::RecoveredStore;
+use skylark_core::prelude::*;
 
 impl ConsumeQueues {
     pub fn add_part(&mut self, id: PartId, header: &Header) {
-        for part in self.kept.insert(id, header) {
-            self.update_minimums(&part);
-        }
+        let changed = self.kept.insert(id, header);
+        self.update_minimums(&changed);
     }
 
     /// Stops serving a part, and schedules its deletion.
     pub fn remove_part(&mut self, id: PartId) {
-        if let Some(part) = self.kept.remove(id) {
-            self.update_minimums(&part);
-        }
+        let changed = self.kept.remove(id);
+        self.update_minimums(&changed);
     }
 
     /// Caches or verifies the result of a load.
@@ -26,8 +25,8 @@ impl ConsumeQueues {
         self.kept.on_loaded(load, bytes);
     }
 
-    fn update_minimums(&mut self, part: &Part) {
-        for name in &part.queues {
+    fn update_minimums(&mut self, queues: &[Box<str>]) {
+        for name in queues {
             if let Some((topic, id)) = self.parse_queue(name) {
                 self.queue(topic, id).kept_min = self.kept.first_from(name, 0);
             }

@@ -1,19 +1,20 @@
 //! The *kept records*: those that retention has copied out of a segment before it deleted that segment.
 //!
 //! They are stored in [parts](part), and keep their log positions and offsets. A part has its own index, so the
-//! ConsumeQueues, the light index and the key index cover only the log. Memory holds each part's header, and a bounded
-//! cache. A storage backend only writes, reads and deletes parts.
+//! ConsumeQueues, the light index and the key index cover only the log. Memory holds the runs of each queue, and a
+//! bounded cache. A storage backend only writes, reads and deletes parts.
 //!
 //! Invariant: the parts of a topic have all its records from the first part up to the start of the log. They may overlap
 //! each other and the log, after a crash or a change of leader.
 
 pub mod part;
+mod queues;
 mod read;
+mod spans;
 #[cfg(test)]
 mod tests;
 pub mod transfer;
 
-use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use core::ops::Range;
 
@@ -23,7 +24,10 @@ use skylark_core::ordered::OrdMap;
 use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 
+use crate::light::block::{Fields, put_all};
 pub use part::{Builder, Header, PartId, queue_name};
+use queues::{Queue, Queues};
+use spans::Span;
 
 /// A stored part.
 #[derive(Debug)]
@@ -33,31 +37,20 @@ pub struct Part {
     pub oldest: Unix,
     pub newest: Unix,
     index: Range<usize>,
-    /// The queue of each run.
-    pub(super) queues: Vec<Arc<str>>,
+    /// Identifies the part in its runs.
+    number: u64,
+    /// The number of each run's queue, in LEB128.
+    queues: Box<[u8]>,
 }
 
 impl Part {
     pub fn record_bytes(&self) -> u64 {
         u64::from(self.id.len).saturating_sub(self.index.end as u64)
     }
-}
 
-/// A run in a stored part.
-#[derive(Debug)]
-struct Span {
-    first: QueueOffset,
-    count: u32,
-    /// The start of the run in the index's slots.
-    slot: u32,
-    /// The offset of the latest record, up to this run, that created the lite topic. It is 0 if there is none.
-    base: QueueOffset,
-    part: Arc<Part>,
-}
-
-impl Span {
-    fn end(&self) -> QueueOffset {
-        self.first + u64::from(self.count)
+    fn queues(&self) -> impl Iterator<Item = usize> {
+        let mut fields = Fields(&self.queues);
+        core::iter::from_fn(move || fields.number().map(|number| number as usize))
     }
 }
 
@@ -75,8 +68,9 @@ pub struct Corruption {
 #[derive(Debug, Default)]
 pub struct Kept {
     parts: OrdMap<PartId, Arc<Part>>,
-    /// The runs of each queue, ordered by their ends.
-    queues: OrdMap<Arc<str>, VecDeque<Span>>,
+    numbered: OrdMap<u64, Arc<Part>>,
+    last_number: u64,
+    queues: Queues,
     disk_bytes: u64,
     digest: u64,
     cache: read::Cache,
@@ -154,10 +148,10 @@ impl Kept {
     pub fn assert_invariants(&self) {
         assert_eq!(self.disk_bytes, self.parts.keys().map(|id| id.disk_bytes()).sum::<u64>());
         assert_eq!(self.digest, self.parts.keys().fold(0, |sum: u64, id| sum.wrapping_add(digest_term(*id))));
-        let spans = || self.queues.values().flatten();
-        assert_eq!(spans().count(), self.parts().map(|part| part.queues.len()).sum::<usize>());
-        assert!(spans().all(|span| self.contains(span.part.id)), "a run has outlived its part");
-        assert!(self.queues.values().all(|spans| !spans.is_empty() && spans.iter().is_sorted_by_key(Span::end)));
+        let spans = || self.queues.slots.iter().flat_map(|queue| queue.spans.after(0));
+        assert_eq!(spans().count(), self.parts().flat_map(Part::queues).count());
+        assert!(spans().all(|span| self.contains(self.part_of(&span).id)), "a run has outlived its part");
+        assert!(self.queues.slots.iter().all(|queue| queue.spans.after(0).is_sorted_by_key(|span| span.end())));
         assert!(self.garbage.iter().all(|id| !self.contains(*id)), "a part that is served awaits its deletion");
         assert!(self.corrupt.keys().all(|id| self.contains(*id)));
     }
@@ -167,65 +161,66 @@ impl Kept {
         self.parts.range(bound(range.start)..bound(range.end.max(range.start))).map(|(_, part)| &**part)
     }
 
-    /// Adds a part, or replaces the header of a served one. Returns it with the parts that it replaces.
-    pub(super) fn insert(&mut self, id: PartId, header: &Header) -> Vec<Arc<Part>> {
+    /// Adds a part, or replaces the header of a served one. Returns the ordinary queues whose runs have changed.
+    pub(super) fn insert(&mut self, id: PartId, header: &Header) -> Vec<Box<str>> {
         let older = self.ending_in(id.topic_hash, id.from..LogPos(id.to.0.saturating_add(1)));
         let is_new = !self.contains(id);
         let covered = older.filter(|old| old.id == id || is_new && old.id.from >= id.from && old.topic == header.topic);
         let covered: Vec<PartId> = covered.map(|old| old.id).collect();
         let corruption = self.corrupt.remove(&id);
-        let mut changed: Vec<_> = covered.into_iter().filter_map(|old| self.remove(old)).collect();
+        let mut changed: Vec<_> = covered.into_iter().flat_map(|old| self.remove(old)).collect();
         self.garbage.retain(|old| *old != id);
         if header.is_corrupt {
             self.corrupt.insert(id, corruption.unwrap_or_default());
         }
-        let intern = |name: &str| self.queues.get_key_value(name).map_or_else(|| name.into(), |(name, _)| name.clone());
-        let queues = header.runs.iter().map(|run| intern(&run.queue)).collect();
-        let (topic, index) = (header.topic.clone(), header.index.clone());
-        let part = Arc::new(Part { id, topic, oldest: header.oldest, newest: header.newest, index, queues });
-        let mut slot = 0_u32;
-        for (name, run) in part.queues.iter().zip(&header.runs) {
-            let (spans, count) =
-                (self.queues.entry(name.clone()).or_default(), (run.offsets.end - run.offsets.start) as u32);
-            let (first, at) = (run.offsets.start, spans.partition_point(|old| old.end() <= run.offsets.end));
-            let base = at.checked_sub(1).map_or(0, |previous| spans[previous].base);
-            spans.insert(at, Span { first, count, slot, base, part: part.clone() });
+        self.last_number += 1;
+        let (number, mut queues, mut slot) = (self.last_number, Vec::new(), 0_u32);
+        for run in &header.runs {
+            let (first, count) = (run.offsets.start, (run.offsets.end - run.offsets.start) as u32);
+            let queue = self.queues.intern(&run.queue);
+            put_all(&mut queues, &[queue as u64]);
+            let queue = &mut self.queues.slots[queue];
+            queue.spans.insert(Span { first, count, slot, part: number });
             if run.is_first {
-                spans.iter_mut().skip(at).for_each(|span| span.base = span.base.max(first));
+                queue.base = queue.base.max(first);
             }
+            changed.extend(queue.is_ordinary().then(|| queue.name.clone()));
             slot = slot.saturating_add(count);
         }
+        let (topic, index, queues) = (header.topic.clone(), header.index.clone(), queues.into());
+        let part = Arc::new(Part { id, topic, oldest: header.oldest, newest: header.newest, index, number, queues });
         self.disk_bytes += id.disk_bytes();
         self.digest = self.digest.wrapping_add(digest_term(id));
-        self.parts.insert(id, part.clone());
-        changed.push(part);
+        self.numbered.insert(number, part.clone());
+        self.parts.insert(id, part);
         changed
     }
 
-    pub(super) fn remove(&mut self, id: PartId) -> Option<Arc<Part>> {
-        let part = self.parts.remove(&id)?;
-        for name in &part.queues {
-            let Some(spans) = self.queues.get_mut(name) else { continue };
-            // Retention removes the oldest part, and a merge the newest ones.
-            let is_own = |span: &Span| Arc::ptr_eq(&span.part, &part);
-            let index = if spans.front().is_some_and(is_own) { Some(0) } else { spans.iter().rposition(is_own) };
-            spans.remove(index.unwrap_or(usize::MAX));
-            if spans.is_empty() {
-                self.queues.remove(name);
-            }
+    /// Removes a part. Returns its ordinary queues.
+    pub(super) fn remove(&mut self, id: PartId) -> Vec<Box<str>> {
+        let mut changed = Vec::new();
+        let Some(part) = self.parts.remove(&id) else { return changed };
+        self.numbered.remove(&part.number);
+        for number in part.queues() {
+            let queue = &self.queues.slots[number];
+            changed.extend(queue.is_ordinary().then(|| queue.name.clone()));
+            self.queues.remove_run(number, part.number);
         }
         self.disk_bytes -= id.disk_bytes();
         self.digest = self.digest.wrapping_sub(digest_term(id));
         self.cache.forget(id);
         self.corrupt.remove(&id);
         self.garbage.push(id);
-        Some(part)
+        changed
+    }
+
+    fn part_of(&self, span: &Span) -> &Part {
+        &self.numbered[&span.part]
     }
 
     /// Returns the run that has the first kept offset of a queue at or after `offset`.
-    fn span_from(&self, queue: &str, offset: QueueOffset) -> Option<&Span> {
-        let spans = self.queues.get(queue)?;
-        let mut later = spans.range(spans.partition_point(|span| span.end() <= offset)..);
+    fn span_from(&self, queue: &str, offset: QueueOffset) -> Option<Span> {
+        let mut later = self.queues.get(queue)?.spans.after(offset);
         let next = later.next()?;
         if next.first <= offset {
             return Some(next);
@@ -243,26 +238,32 @@ impl Kept {
     /// Returns the offset at which the parts show that a lite topic was last created, or 0. Records before it belong to
     /// an expired lite topic of the same name.
     pub fn base(&self, queue: &str) -> QueueOffset {
-        self.queues.get(queue).and_then(VecDeque::back).map_or(0, |span| span.base)
+        self.queues.get(queue).map_or(0, |queue| queue.base)
+    }
+
+    fn ordinary_queues(&self) -> impl Iterator<Item = &Queue> {
+        self.queues.slots.iter().filter(|queue| queue.is_ordinary())
     }
 
     /// Returns the number of messages of ordinary queues in the parts before the position `start`.
     pub fn count_messages(&self, start: LogPos) -> u64 {
-        let spans = self.queues.iter().filter(|(name, _)| name.contains(':')).flat_map(|(_, spans)| spans);
-        spans.filter(|span| span.part.id.to <= start).map(|span| u64::from(span.count)).sum()
+        let spans = self.ordinary_queues().flat_map(|queue| queue.spans.after(0));
+        spans.filter(|span| self.part_of(span).id.to <= start).map(|span| u64::from(span.count)).sum()
     }
 
     /// Returns the offsets of ordinary queues that are missing between two parts before the position `start`.
     pub fn gaps(&self, start: LogPos) -> impl Iterator<Item = (&str, Range<QueueOffset>)> {
-        self.queues.iter().filter(|(name, _)| name.contains(':')).flat_map(move |(name, spans)| {
-            let pairs = spans.iter().zip(spans.iter().skip(1)).filter(move |(_, next)| next.part.id.from < start);
+        self.ordinary_queues().flat_map(move |Queue { name, spans, .. }| {
+            let pairs = spans.after(0).zip(spans.after(0).skip(1));
+            let pairs = pairs.filter(move |(_, next)| self.part_of(next).id.from < start);
             pairs.map(|(span, next)| (&**name, span.end()..next.first)).filter(|(_, gap)| !gap.is_empty())
         })
     }
 
     /// Returns an offset of a queue below which all records are before the position `at`.
     pub fn offset_before(&self, queue: &str, at: LogPos) -> QueueOffset {
-        self.queues.get(queue).and_then(|spans| spans.iter().rfind(|span| span.part.id.to <= at)).map_or(0, Span::end)
+        let last = self.queues.get(queue).and_then(|queue| queue.spans.rfind(|span| self.part_of(span).id.to <= at));
+        last.map_or(0, |span| span.end())
     }
 }
 

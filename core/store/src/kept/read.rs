@@ -191,7 +191,7 @@ impl Kept {
         let mut topic_hash = done.topic_hash;
         loop {
             topic_hash = self.parts.range(PartId { topic_hash, ..PartId::default() }..).next()?.0.topic_hash;
-            for part in self.ending_in(topic_hash, at.plus(1)..LogPos(u64::MAX)).take(MAX_NESTED) {
+            for part in self.ending_in(topic_hash, LogPos(at.0.saturating_add(1))..LogPos(u64::MAX)).take(MAX_NESTED) {
                 if part.id.from <= at
                     && part.id > done
                     && let Err(missing) = self.index(part, Purpose::Index(Some(at)))
@@ -203,8 +203,8 @@ impl Kept {
         }
     }
 
-    fn entries_of(&self, span: &Span, from: QueueOffset) -> Result<impl Iterator<Item = LightEntry>, CacheMiss> {
-        let (index, slot) = (self.index(&span.part, Purpose::Index(None))?, span.slot as usize);
+    fn entries_of(&self, span: Span, from: QueueOffset) -> Result<impl Iterator<Item = LightEntry>, CacheMiss> {
+        let (index, slot) = (self.index(self.part_of(&span), Purpose::Index(None))?, span.slot as usize);
         Ok((slot + (from - span.first) as usize..slot + span.count as usize).map(|slot| {
             let entry = index.slots.get(slot).and_then(|number| index.entries.get(*number as usize));
             entry.copied().unwrap_or(LightEntry { unit: CqUnit::GAP, stored: Unix(0) })
@@ -227,10 +227,11 @@ impl Kept {
     pub fn offset_at(&self, queue: &str, mut from: QueueOffset, at: Unix) -> Result<Option<QueueOffset>, CacheMiss> {
         while let Some(span) = self.span_from(queue, from) {
             from = from.max(span.first);
-            if span.part.oldest >= at {
+            let part = self.part_of(&span);
+            if part.oldest >= at {
                 return Ok(Some(from));
             }
-            if span.part.newest >= at
+            if part.newest >= at
                 && let Some(skip) = self.entries_of(span, from)?.position(|entry| entry.stored >= at)
             {
                 return Ok(Some(from + skip as u64));

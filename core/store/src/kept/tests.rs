@@ -36,7 +36,17 @@ fn a_merged_part_replaces_those_that_it_covers() {
     assert_eq!([0, 5, 8, 9].map(|offset| kept.first_from("T:0", offset)), [Some(4), Some(5), Some(8), None]);
     kept.remove(merged);
     kept.remove(nested);
-    assert_eq!((kept.digest(), kept.disk_bytes(), kept.queues.len()), (0, 0, 0));
+    assert_eq!((kept.digest(), kept.disk_bytes(), kept.queues.get("T:0").is_some()), (0, 0, false));
+}
+
+#[test]
+fn a_repaired_part_keeps_the_smaller_ones_that_it_covers() {
+    let mut kept = Kept::default();
+    for offsets in [4..9, 6..7, 4..9] {
+        add(&mut kept, offsets);
+    }
+    assert_eq!((kept.part_count(), kept.garbage.len()), (2, 0));
+    kept.assert_invariants();
 }
 
 #[test]
@@ -52,6 +62,27 @@ fn the_base_is_the_latest_creation_in_any_order_of_parts() {
 }
 
 proptest! {
+    #[test]
+    fn encoded_runs_behave_like_a_sorted_list(
+        steps in prop::collection::vec((0..4_u8, 0..3000_u64, 1..200_u32, any::<u32>()), 0..300),
+        is_ascending: bool,
+    ) {
+        let (mut spans, mut list) = (spans::Spans::default(), Vec::<Span>::new());
+        for (number, (kind, first, count, slot)) in (0_u64..).zip(steps) {
+            if kind == 0 && !list.is_empty() {
+                spans.remove(list.remove(first as usize % list.len()).part);
+            } else {
+                let first = list.last().filter(|_| is_ascending).map_or(first, Span::end);
+                let span = Span { first, count, slot, part: number ^ 5 };
+                list.insert(list.partition_point(|old| old.end() <= span.end()), span);
+                spans.insert(span);
+            }
+            prop_assert_eq!(spans.after(first).next(), list.iter().copied().find(|span| span.end() > first));
+        }
+        prop_assert_eq!(spans.rfind(|span| span.count < 9), list.iter().copied().rfind(|span| span.count < 9));
+        prop_assert_eq!((spans.is_empty(), spans.after(0).collect::<Vec<_>>()), (list.is_empty(), list));
+    }
+
     #[test]
     fn names_round_trip(topic_hash: u32, from in 0..1_u64 << 62, len in 1..1_u32 << 24, checksum: u32) {
         let id = PartId { topic_hash, from: LogPos(from), to: LogPos(from + 1), len, checksum };

@@ -1,0 +1,79 @@
+//! The table of the queues and lite topics that have kept records.
+//!
+//! Each has a number, by which a part refers to it. Startup looks up the name of every run, so the names are ordered by
+//! their hashes, which compare without a further memory access.
+
+use core::hash::Hasher as _;
+
+use skylark_core::ids::QueueOffset;
+use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
+
+use super::spans::Spans;
+
+#[derive(Debug, Default)]
+pub struct Queue {
+    pub name: Box<str>,
+    pub spans: Spans,
+    /// The offset of the latest record that created the lite topic. It is 0 if no part has had such a record.
+    pub base: QueueOffset,
+}
+
+impl Queue {
+    /// Returns whether this is an ordinary queue, and not a lite topic.
+    pub fn is_ordinary(&self) -> bool {
+        self.name.contains(':')
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Queues {
+    /// The queues by number. An unused slot has no runs.
+    pub slots: Vec<Queue>,
+    free: Vec<usize>,
+    /// The hash of each queue's name, and its number.
+    hashes: OrdMap<(u64, usize), ()>,
+}
+
+impl Queues {
+    pub fn get(&self, name: &str) -> Option<&Queue> {
+        self.find(name, hash(name)).map(|number| &self.slots[number])
+    }
+
+    fn find(&self, name: &str, hash: u64) -> Option<usize> {
+        let candidates = self.hashes.range((hash, 0)..).map(|(key, ())| *key).take_while(|(other, _)| *other == hash);
+        candidates.map(|(_, number)| number).find(|number| *self.slots[*number].name == *name)
+    }
+
+    /// Returns the number of a queue, which it adds if necessary.
+    pub fn intern(&mut self, name: &str) -> usize {
+        let hash = hash(name);
+        self.find(name, hash).unwrap_or_else(|| {
+            let number = self.free.pop().unwrap_or_else(|| {
+                self.slots.push(Queue::default());
+                self.slots.len() - 1
+            });
+            self.slots[number].name = name.into();
+            self.hashes.insert((hash, number), ());
+            number
+        })
+    }
+
+    /// Removes one run of a part from a queue, and the queue with its last run.
+    pub fn remove_run(&mut self, number: usize, part: u64) {
+        let queue = &mut self.slots[number];
+        queue.spans.remove(part);
+        if queue.spans.is_empty() {
+            self.hashes.remove(&(hash(&core::mem::take(queue).name), number));
+            self.free.push(number);
+        }
+    }
+}
+
+/// The hash needs no secret key, because only names with equal 64-bit hashes slow each other down.
+#[expect(deprecated, reason = "the suggested replacement needs std")]
+fn hash(name: &str) -> u64 {
+    let mut hasher = core::hash::SipHasher::new();
+    hasher.write(name.as_bytes());
+    hasher.finish()
+}
