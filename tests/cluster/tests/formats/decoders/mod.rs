@@ -328,8 +328,37 @@ fn read_kept(bytes: &[u8]) {
         assert_eq!(Transfer::decode(&message.encode()), Some(message));
     }
     let id = PartId { to: LogPos(u64::MAX), len: bytes.len() as u32, ..PartId::default() };
-    sink((part::is_intact(id, bytes), kept::Header::recover(id, bytes)));
+    let header = kept::Header::recover(id, bytes);
+    assert_eq!(header.is_corrupt, !part::is_intact(id, bytes));
+    serve_part(id, &header, bytes);
     let checked: Vec<u8> = skylark_store::chunks::append_checksum(bytes.to_vec());
     sink(kept::part::Index::decode(&checked, 0));
-    sink(kept::Header::decode(&[&(checked.len() as u32).to_be_bytes()[..], &checked].concat()));
+    if let Some(header) = kept::Header::decode(&[&(checked.len() as u32).to_be_bytes()[..], &checked].concat()) {
+        serve_part(id, &header, bytes);
+    }
+}
+
+/// Adds a part to a store, reads the first record of each run as a broker without replicas does, and removes the part.
+fn serve_part(id: PartId, header: &kept::Header, bytes: &[u8]) {
+    let mut queues = skylark_store::recovery::RecoveredStore::empty(1 << 20, false).queues;
+    queues.add_part(id, header);
+    for run in &header.runs {
+        let mut loads = 0;
+        loop {
+            let entry = queues.kept.entries(&run.queue, run.offsets.start).map(|entries| entries?.next());
+            let read = entry.map(|entry| entry.map(|entry| queues.kept.read::<Vec<u8>>(entry.unit.at, 1)));
+            let (Err(skylark_store::CacheMiss::Kept(load))
+            | Ok(Some(skylark_store::ReadResult::Missing(skylark_store::CacheMiss::Kept(load))))) = read
+            else {
+                break;
+            };
+            queues.on_part_loaded(load, &load.slice(bytes));
+            queues.kept.corrupt.values_mut().for_each(|corruption| corruption.is_skipped = true);
+            loads += 1;
+            assert!(loads < 8, "a read makes no progress");
+        }
+    }
+    queues.kept.assert_invariants();
+    queues.remove_part(id);
+    queues.kept.assert_invariants();
 }
