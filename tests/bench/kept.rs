@@ -1,4 +1,4 @@
-//! Measures the cost of messages that a topic keeps beyond their segments: send rate, disk space, startup time and memory.
+//! Measures the cost of messages that a topic keeps beyond their segments: send rate, disk space, startup, memory and key queries.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -9,7 +9,7 @@ use skylark_tests::{Options, Server, TempDir, wait_for};
 
 use crate::table::{Contender, Figures, contender};
 use crate::topics::{self, Product, TopicServer};
-use crate::work::{BODY, QUEUES, SendSpec, TOPIC, Workload};
+use crate::work::{BODY, QUEUES, SendSpec, TOPIC, Workload, user_name};
 use crate::{Args, load, nats};
 
 const TIMEOUT: Duration = Duration::from_mins(10);
@@ -18,6 +18,8 @@ const BUSY: &str = "Busy";
 const DELETE_EXPIRED_COMMITLOG: i32 = 329;
 /// The segment size of the startup benchmark.
 const SEGMENT_BYTES: usize = 64 << 20;
+/// The kept-rooms benchmark has one lite topic for this many of `--messages`, which makes 20,000 by default.
+const MESSAGES_PER_ROOM: usize = 100;
 
 pub(crate) fn sends(args: &Args) -> Vec<Contender<'_>> {
     topics::contenders(args, |product, args| {
@@ -80,7 +82,9 @@ pub(crate) fn startup(args: &Args) -> Vec<Contender<'_>> {
 /// Builds one store with `count` kept messages, and starts a broker on it `rounds` times.
 fn measure_startup(count: usize, rounds: u32) -> Figures {
     let options = Options::default().with(&["--segment-size", &SEGMENT_BYTES.to_string()]);
-    let dir = store_with_kept_messages(count, &options);
+    let batch = 50;
+    let workload = Workload::sends(SendSpec { body: 16, json: false, batch });
+    let dir = store_with_kept_messages(workload, count / batch, &options);
     let mut figures = Figures::new();
     for _ in 0..rounds {
         let started = Instant::now();
@@ -101,14 +105,64 @@ fn measure_startup(count: usize, rounds: u32) -> Figures {
     figures
 }
 
-fn store_with_kept_messages(count: usize, options: &Options) -> TempDir {
+pub(crate) fn rooms(args: &Args) -> Vec<Contender<'_>> {
+    let (count, rooms) = (args.messages as usize, args.messages as usize / MESSAGES_PER_ROOM);
+    let row = |count| {
+        contender(format!("{count} messages in {rooms} rooms"), move || measure_rooms(count, rooms, args.rounds))
+    };
+    [count, 10 * count].map(row).into()
+}
+
+/// Builds one store with `count` kept messages in `rooms` lite topics, and starts a broker on it `rounds` times.
+fn measure_rooms(count: usize, rooms: usize, rounds: u32) -> Figures {
+    let options = Options::default().with(&["--segment-size", &SEGMENT_BYTES.to_string()]);
+    let dir = store_with_kept_messages(Workload::user_sends(40, true).for_users(rooms), count, &options);
+    let mut figures = Figures::new();
+    for _ in 0..rounds {
+        let server = Server::start(&dir, &options);
+        figures.push(("startup CPU, s".into(), load::cpu_seconds(server.pid())));
+        figures.push(("memory, MiB".into(), load::anonymous_mib(server.pid())));
+        assert!(server.stop().success(), "the server did not stop cleanly");
+    }
+    figures
+}
+
+pub(crate) fn keys(args: &Args) -> Vec<Contender<'_>> {
+    let row = |count| contender(format!("{count} kept messages"), move || measure_key_queries(count, args.rounds));
+    [args.messages as usize, 10 * args.messages as usize].map(row).into()
+}
+
+/// Builds one store with `count` kept messages that have distinct keys, and queries one key after each of `rounds` starts.
+fn measure_key_queries(count: usize, rounds: u32) -> Figures {
+    let options = Options::default().with(&["--segment-size", &SEGMENT_BYTES.to_string()]);
+    let dir = store_with_kept_messages(Workload::keyed_sends(40).for_users(count), count, &options);
+    let mut figures = Figures::new();
+    for round in 0..rounds as usize {
+        let server = Server::start(&dir, &options);
+        let (mut conn, pid) = (server.connect(), server.pid());
+        let (bytes, cpu) = (bytes_read(pid), load::cpu_seconds(pid));
+        assert_eq!(conn.query_by_key(TOPIC, &user_name(count * round / rounds as usize)).len(), 1);
+        figures.push(("read, MB".into(), (bytes_read(pid) - bytes) / 1e6));
+        figures.push(("CPU, s".into(), load::cpu_seconds(pid) - cpu));
+        assert!(server.stop().success(), "the server did not stop cleanly");
+    }
+    figures
+}
+
+/// Returns the bytes that a process has read with system calls.
+fn bytes_read(pid: u32) -> f64 {
+    let io = fs::read_to_string(format!("/proc/{pid}/io")).expect("server is running");
+    io.lines().find_map(|line| line.strip_prefix("rchar: ")?.parse().ok()).expect("an rchar line")
+}
+
+/// Sends `requests` requests of a workload, and has retention delete their segments.
+fn store_with_kept_messages(mut workload: Workload, requests: usize, options: &Options) -> TempDir {
     let (dir, server) =
         crate::start(&options.clone().with(&["--file-reserved-time=0", "--clean-resource-interval=100"]));
     let mut conn = server.connect();
     conn.create_topic_with(TOPIC, QUEUES as u32, RETENTION);
     conn.create_topic(BUSY, 1);
-    let batch = 50;
-    load::send_count(&server.broker, &mut Workload::sends(SendSpec { body: 16, json: false, batch }), 8, count / batch);
+    load::send_count(&server.broker, &mut workload, 64, requests);
     // Retention never deletes the last segment, so other messages must fill it.
     load::send_count(&server.broker, &mut Workload::topic_sends(&[BUSY]), 64, SEGMENT_BYTES / BODY);
     wait_for("the deletion of the segments", TIMEOUT, || {

@@ -86,7 +86,7 @@ struct Args {
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
     timers: u32,
     /// Number of messages in the cold benchmark. The kept benchmark sends half as many, and kept-start keeps half and five
-    /// times as many.
+    /// times as many. kept-rooms and kept-keys keep as many, and ten times as many.
     #[arg(long, default_value_t = 2_000_000, value_parser = clap::value_parser!(u32).range(1000..=100_000_000))]
     messages: u32,
     /// Duration of the steady benchmark, which runs only once.
@@ -104,7 +104,7 @@ struct Args {
     only: Option<String>,
     /// Benchmarks to run: send, connections, sync, routes, pull, append, start, restart, browser, raft, catch-up,
     /// lite, inboxes, bridge, fleet, grpc, dedup, front-door, delivery, fan-out, bystander, steady, catalog, jobs, http,
-    /// cold, kept, kept-start, and copies, which measures the cost of replication (default: all).
+    /// cold, kept, kept-start, kept-rooms, kept-keys, and copies, which measures the cost of replication (default: all).
     names: Vec<String>,
     /// Run as the null server (used internally).
     #[arg(long, hide = true)]
@@ -185,7 +185,7 @@ const TARGETS: &[Target] = &[
 const NAMES: [&str; 6] = ["pull", "append", "start", "restart", "browser", "copies"];
 
 type Contenders = fn(&Args) -> Vec<table::Contender<'_>>;
-const COMPARISONS: [(&str, Contenders); 10] = [
+const COMPARISONS: [(&str, Contenders); 12] = [
     ("http", http::contenders),
     ("jobs", jobs::contenders),
     ("delivery", delivery::delivery),
@@ -195,6 +195,8 @@ const COMPARISONS: [(&str, Contenders); 10] = [
     ("cold", cold::contenders),
     ("kept", kept::sends),
     ("kept-start", kept::startup),
+    ("kept-rooms", kept::rooms),
+    ("kept-keys", kept::keys),
     ("steady", delivery::steady),
 ];
 
@@ -289,7 +291,7 @@ fn main() -> ExitCode {
             name,
             contenders(&args),
             &only,
-            if matches!(name, "steady" | "kept-start") { 1 } else { args.rounds },
+            if matches!(name, "steady" | "kept-start" | "kept-rooms" | "kept-keys") { 1 } else { args.rounds },
         );
     }
     let comparisons = throughput::Comparisons { baseline: args.baseline, peers: args.peers };

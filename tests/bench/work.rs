@@ -120,6 +120,14 @@ impl Workload {
         Self::new((0..QUEUES).map(frame).collect(), 1, (remoting_frame_len, assert_success))
     }
 
+    /// Returns a workload of sends to queue 0 that have a user's name as their key.
+    pub(crate) fn keyed_sends(body: usize) -> Self {
+        let (properties, mut out) = (&format!("UNIQ_KEY\u{1}{KEY}\u{2}KEYS\u{1}{USER}\u{2}"), Vec::new());
+        let send = Request::Send(SendMessage { properties, body: &vec![b'x'; body], ..SEND });
+        encode::binary_request(&send, RequestId(0), false, &mut out);
+        Self::requests(vec![out])
+    }
+
     /// Returns a workload of 1 KiB sends to queue 0, with further `properties`.
     pub(crate) fn sends_with(properties: &str, sys_flag: i32) -> Self {
         let (properties, mut out) = (&format!("UNIQ_KEY\u{1}{KEY}\u{2}{properties}"), Vec::new());

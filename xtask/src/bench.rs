@@ -41,7 +41,7 @@ pub(crate) struct Args {
     #[arg(long)]
     timers: Option<u32>,
     /// Number of messages in the cold benchmark. The kept benchmark sends half as many, and kept-start keeps half and five
-    /// times as many.
+    /// times as many. kept-rooms and kept-keys keep as many, and ten times as many.
     #[arg(long)]
     messages: Option<u32>,
     /// Duration of the steady benchmark.
