@@ -9,6 +9,7 @@ use crate::wire::body::placement::{
     KEYS_MOVING, LITE_SINCE, PAUSED, REPLACED_BROKERS, format_replaced, merge_replaced, parse_replaced,
 };
 use crate::wire::body::storage::{FOREVER_HOURS, PREVIOUS_RETENTION};
+use crate::wire::body::transfer::{ARRIVED_AT, is_transfer_attribute};
 use crate::wire::codes::Code;
 use crate::wire::reply::Refusal;
 
@@ -131,12 +132,10 @@ impl Recovery {
 
 /// Sets or removes [`PREVIOUS_RETENTION`].
 pub fn set_recovery(attributes: &mut Vec<(String, String)>, recovery: Option<Recovery>) {
-    attributes.retain(|(name, _)| name != PREVIOUS_RETENTION);
-    if let Some(Recovery { retention: Retention { ms, bytes }, until }) = recovery {
-        let value = format!("{}:{}@{until}", ms.unwrap_or(0) / HOUR_MS, bytes.unwrap_or(0));
-        attributes.push((PREVIOUS_RETENTION.into(), value));
-        sort(attributes);
-    }
+    let value = recovery.map(|Recovery { retention: Retention { ms, bytes }, until }| {
+        format!("{}:{}@{until}", ms.unwrap_or(0) / HOUR_MS, bytes.unwrap_or(0))
+    });
+    set_attribute(attributes, PREVIOUS_RETENTION, &value.unwrap_or_default());
 }
 
 /// Returns the text of the two attributes that set a retention.
@@ -161,6 +160,8 @@ pub struct TopicPolicy {
     pub dedup: bool,
     /// The time until which [`KEYS_MOVING`] restricts keyed sends, in Unix ms, or 0.
     pub keys_moving_until: i64,
+    /// The value of [`ARRIVED_AT`], or 0.
+    pub arrived_at: i64,
 }
 
 impl TopicPolicy {
@@ -182,6 +183,7 @@ impl TopicPolicy {
             reserve_ms: duration(RESERVE_TIME, HOUR_MS),
             reserve_bytes: duration(RESERVE_BYTES, 1).map(i64::unsigned_abs),
             has_lite_since: get(LITE_SINCE).is_some(),
+            arrived_at: duration(ARRIVED_AT, 1).unwrap_or(0),
             dedup: get(DEDUP) == Some("true"),
             keys_moving_until: match get(KEYS_MOVING) {
                 Some(PAUSED) => i64::MAX,
@@ -218,16 +220,23 @@ pub fn set_lite_since(attributes: &mut Vec<(String, String)>, since: i64) {
     }
 }
 
+/// Sets an attribute without validating it. An empty value removes it.
+pub fn set_attribute(attributes: &mut Vec<(String, String)>, name: &str, value: &str) {
+    attributes.retain(|(key, _)| key != name);
+    attributes.extend((!value.is_empty()).then(|| (name.into(), value.into())));
+    sort(attributes);
+}
+
 /// Applies attribute changes to a topic's attributes. Attributes that are not named stay unchanged, and an empty value
-/// removes an attribute. [`LITE_SINCE`] is ignored, because a tool may have copied it from another broker.
-/// So is a value of [`PREVIOUS_RETENTION`].
-/// [`REPLACED_BROKERS`] is merged, so that a concurrent or outdated update loses no entry.
+/// removes an attribute. [`LITE_SINCE`], the attributes of a transfer and a value of [`PREVIOUS_RETENTION`] are ignored,
+/// because a tool may have copied them from another broker. [`REPLACED_BROKERS`] is merged, so that a concurrent or outdated
+/// update loses no entry.
 pub fn apply_changes(
     current: &[(String, String)],
     changes: &[(String, String)],
 ) -> Result<Vec<(String, String)>, Refusal> {
     let mut updated = current.to_vec();
-    for (name, value) in changes.iter().filter(|(name, _)| name != LITE_SINCE) {
+    for (name, value) in changes.iter().filter(|(name, _)| name != LITE_SINCE && !is_transfer_attribute(name)) {
         if name == PREVIOUS_RETENTION {
             updated.retain(|(key, _)| key != name || !value.is_empty());
             continue;
@@ -284,6 +293,7 @@ mod tests {
         let policy = TopicPolicy::of(&apply_changes(&[], &changes).expect("valid attributes"));
         let expected = TopicPolicy {
             keys_moving_until: 0,
+            arrived_at: 0,
             message_type: Some(TopicType::Lite),
             lite_expiration_ms: Some(2_592_000_000),
             reserve_ms: Some(7_200_000),

@@ -4,6 +4,7 @@
 pub mod dead_letters;
 mod drain;
 mod grpc;
+mod history;
 mod keys;
 mod lite;
 mod retention;

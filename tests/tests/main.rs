@@ -49,6 +49,7 @@ mod many_queues;
 mod memory;
 mod message_states;
 mod migrate_interop;
+mod migrate_times;
 mod mqadmin;
 mod one_port;
 mod operations;

@@ -11,6 +11,7 @@ use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::body::drain::LITE_MOVED;
 use skylark_core::wire::body::placement::WRITE;
+use skylark_core::wire::body::transfer::history_queues;
 use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, HOLD_ATTRIBUTE, held_topics, is_system_group};
 use skylark_core::wire::types::TopicConfig;
 
@@ -136,7 +137,14 @@ impl Invocation {
                 && !has_paused_keys(topic)
         };
         let topics = all.into_iter().filter(|topic| !is_system_topic(&topic.name, &[]) && !is_former_home(topic));
-        Ok(topics.map(|topic| (topic.name.clone(), settings_of(topic))).collect())
+        let settings = |mut topic: TopicConfig| {
+            // The queues with a drained broker's history are not a difference in the settings.
+            if topic.read_queues <= history_queues(&topic.attributes) {
+                topic.read_queues = topic.read_queues.min(topic.write_queues);
+            }
+            (topic.name.clone(), settings_of(topic))
+        };
+        Ok(topics.map(settings).collect())
     }
 
     async fn read_groups(&self, server: &Server) -> Result<OrdMap<String, GroupConfig>> {

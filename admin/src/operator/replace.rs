@@ -12,6 +12,8 @@ use skylark_core::wire::body::placement::{
     HOMES, KEYS_MOVING, LITE_SINCE, REPLACED_BROKERS, Route, WRITE, dedup_broker, format_replaced, merge_replaced,
     parse_home,
 };
+use skylark_core::wire::body::storage::PREVIOUS_RETENTION;
+use skylark_core::wire::body::transfer::is_transfer_attribute;
 use skylark_core::wire::body::{ClusterInfo, GroupConfig, KeyValues};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::RESEND_LOG;
@@ -207,7 +209,9 @@ impl Cluster {
                 ));
             }
             let name = dedup_broker(active.iter().map(|(host, _)| &host.name), java_hash(&topic.name))?;
-            topic.attributes.retain(|(name, _)| name != LITE_SINCE && name != KEYS_MOVING);
+            topic.attributes.retain(|(name, _)| {
+                ![LITE_SINCE, KEYS_MOVING, PREVIOUS_RETENTION].contains(&&**name) && !is_transfer_attribute(name)
+            });
             Some((topic, self.broker(name)?.clone()))
         };
         Ok(topics.into_iter().filter_map(place).collect())
@@ -252,6 +256,10 @@ impl Cluster {
             Ok(())
         })
         .await;
+        // This follows the placements, whose configurations have the former number of queues.
+        if self.record(&plan.broker, self.adopt_histories(&plan.broker).await).is_none() {
+            return;
+        }
         for (done, topic) in (1..).zip(&plan.topics) {
             let entries = stamp_brokers(self.replaced(topic).await, [&*plan.broker], now);
             self.record_replaced(topic, &entries).await;

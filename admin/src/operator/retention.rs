@@ -14,7 +14,7 @@ use super::{Broker, Cluster, DLQ_PREFIX, Result, TopicState, TopicUpdate, join_a
 use crate::CommandError;
 use crate::json::object;
 
-/// The messages that a topic's retention keeps on a broker, and that the cluster loses with that broker.
+/// The messages that a topic's retention keeps on a broker.
 #[derive(Clone, Debug)]
 pub struct TopicHistory {
     pub topic: String,
@@ -69,14 +69,14 @@ impl Cluster {
         }
     }
 
-    /// Returns the nonempty histories of `topics` on a running broker. Topics of type LITE have none, because they move.
+    /// Returns the nonempty histories of `topics` on a running broker.
     pub(super) async fn histories(
         &self,
         broker: &Broker,
         topics: impl Iterator<Item = &TopicConfig>,
     ) -> Result<Vec<TopicHistory>> {
         let mut histories = Vec::new();
-        for config in topics.filter(|config| has_retention(config) && !is_lite(config)) {
+        for config in topics.filter(|config| has_history(config)) {
             let queues = self.topic_queues(broker, &config.name).await?;
             let count = queues.iter().map(|(_, at)| (at.max - at.min).max(0) as u64).sum();
             histories.extend((count > 0).then(|| TopicHistory { topic: config.name.clone(), messages: count }));
@@ -100,6 +100,11 @@ fn explain_problem(problem: &str) -> &str {
         }
         unknown => unknown,
     }
+}
+
+/// Returns whether a topic keeps history in its queues. A topic of type LITE keeps it in its lite topics.
+pub(super) fn has_history(config: &TopicConfig) -> bool {
+    has_retention(config) && !is_lite(config)
 }
 
 fn has_retention(config: &TopicConfig) -> bool {

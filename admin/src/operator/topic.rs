@@ -4,6 +4,7 @@ use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::topic_attributes::TopicPolicy;
 use skylark_core::wire::body::catalog::{Kind, Text};
 use skylark_core::wire::body::placement::{LITE_SINCE, WRITE, is_absent, is_state_attribute, lite_broker, master_of};
+use skylark_core::wire::body::transfer::history_queues;
 use skylark_core::wire::body::{BrokerData, QueueStats, TopicRoute, TopicStats, topic_configs, topic_groups};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::BROKER_ONLY;
@@ -138,15 +139,24 @@ impl Cluster {
             if before.is_none() && !create {
                 return Ok(None);
             }
-            let after =
+            let mut after =
                 change.apply(&before.clone().unwrap_or_else(|| plain_config(topic, DEFAULT_QUEUES, READ_WRITE)));
-            let removed = after.read_queues..before.as_ref().map_or(0, |before| before.read_queues);
+            let mut removed = after.read_queues..before.as_ref().map_or(0, |before| before.read_queues);
             let mut removed_queues = Vec::new();
             if !removed.is_empty() {
                 let queues = match self.topic_queues(broker, topic).await {
                     Err(CommandError::Refused(Code::NO_PERMISSION, _)) if create => Vec::new(),
                     result => result?,
                 };
+                if let Some(count) = self.queues_with_history(broker, topic, &queues).await?
+                    && count > after.read_queues
+                {
+                    let name = &broker.name;
+                    self.note_once(format!(
+                        "note: topic {topic} keeps {count} read queues on {name}, for the history of a drained broker"
+                    ));
+                    (after.read_queues, removed.start) = (count, count);
+                }
                 let queues = queues.iter().filter(|(id, _)| removed.contains(id));
                 removed_queues.extend(queues.map(|(_, stats)| (stats.max - stats.min).max(0) as u64));
             }
@@ -165,6 +175,25 @@ impl Cluster {
         }
         self.plan_for_absent(topic, change, create, &mut updates).await;
         updates
+    }
+
+    /// Returns the number of read queues that a broker keeps because they have moved history.
+    async fn queues_with_history(
+        &self,
+        broker: &Broker,
+        topic: &str,
+        queues: &[(i32, QueueStats)],
+    ) -> Result<Option<i32>> {
+        if queues.is_empty() {
+            return Ok(None);
+        }
+        // The broker keeps the queues anyway if this user may not read its configuration.
+        let config = match self.stored_topic_config(broker, topic).await {
+            Err(CommandError::Refused(Code::NO_PERMISSION, _)) => None,
+            result => result?,
+        };
+        let count = config.map_or(0, |config| history_queues(&config.attributes));
+        Ok(queues.iter().rfind(|(id, stats)| *id < count && stats.min < stats.max).map(|(id, _)| id + 1))
     }
 
     /// Returns a topic's settings on the first broker of its route, preferring one on which it is writable.
@@ -271,11 +300,16 @@ impl Cluster {
     }
 
     pub(super) async fn topic_config(&self, broker: &Broker, topic: &str) -> Result<Option<TopicConfig>> {
+        Ok(self.stored_topic_config(broker, topic).await?.map(settings_of))
+    }
+
+    /// Like [`Self::topic_config`], but includes the attributes that record the broker's state.
+    pub(super) async fn stored_topic_config(&self, broker: &Broker, topic: &str) -> Result<Option<TopicConfig>> {
         match self.find(broker, &Request::Admin(Admin::TopicConfig { topic }), &[Code::TOPIC_NOT_EXIST]).await {
             Ok(None) => Ok(None),
             Ok(Some(response)) => {
                 let list = format!(r#"{{"topicConfigList":[{}]}}"#, response.text());
-                Ok(topic_configs(list.as_bytes())?.pop().map(settings_of))
+                Ok(topic_configs(list.as_bytes())?.pop())
             }
             // Apache RocketMQ 4 can only list all topics.
             Err(CommandError::Refused(Code::REQUEST_CODE_NOT_SUPPORTED, _)) => {

@@ -48,6 +48,8 @@ pub struct BridgeConfig {
     pub standalone: bool,
     /// Whether a mapping is `synced` only if the queues that were removed from its source have no messages.
     pub drain: bool,
+    /// Whether copies keep their born and store times. The destination must accept transfers from the bridge's user.
+    pub keeps_times: bool,
     /// The sorted [identities](crate::identity) of messages that the destination gets in another way.
     pub excluded: Arc<[u64]>,
 }
@@ -112,6 +114,7 @@ impl BridgeConfig {
             keepalive_ms: DEFAULT_KEEPALIVE_MS,
             standalone: false,
             drain: false,
+            keeps_times: false,
             excluded: Arc::default(),
         }
     }

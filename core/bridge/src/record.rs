@@ -22,6 +22,9 @@ const BATCH_ENTRY_BYTES: usize = 22;
 /// Upper limit for the size of the properties that a copy gains, without the names of the bridge and the lite topic.
 const MARKS_BYTES: usize = position::MAX_LEN + 20 + 32 + 64 + 46;
 
+/// Upper limit for the size of the property [`p::TIMES`].
+const TIMES_BYTES: usize = p::TIMES.len() + 43;
+
 /// A record from a pull response.
 #[derive(Clone, Copy, Debug)]
 pub struct SourceRecord<'a> {
@@ -52,6 +55,7 @@ pub struct Copier<'a> {
     pub lane: u64,
     pub run: u64,
     pub lite: &'a LiteRule,
+    pub keeps_times: bool,
 }
 
 /// Splits the first record off a sequence of records, by its size field.
@@ -88,9 +92,11 @@ impl<'a> SourceRecord<'a> {
         Path::of(&self.record, copier.topics.0).includes(copier.bridge, copier.store) && !planted(Bug::BridgeIgnoresVia)
     }
 
-    /// Returns the broker from which a drain has moved this lite message.
+    /// Returns the broker from which a drain has moved this lite message or this copy of history.
     pub fn moved_from(&self) -> Option<&'a str> {
-        (self.record.queue_id == MOVED_QUEUE as i32).then(|| p::get(self.record.properties, p::MOVED_FROM)).flatten()
+        let text = self.record.properties;
+        let is_moved = self.record.queue_id == MOVED_QUEUE as i32 || text.contains(p::MOVED_OFFSET);
+        is_moved.then(|| p::get(text, p::MOVED_FROM)).flatten()
     }
 
     /// If the record is a copy in `topic`, returns the lane that wrote it and the position of its original.
@@ -171,7 +177,8 @@ impl Copier<'_> {
         let lite = if let LiteRule::Set(name) = self.lite { name.len() } else { 0 };
         // Each hop of an older bridge gains a separator.
         let hops = Path::of(&source.record, self.topics.0).hops().count();
-        source.record.properties.len() + MARKS_BYTES + self.bridge.len() + lite + hops
+        let times = if self.keeps_times { TIMES_BYTES } else { 0 };
+        source.record.properties.len() + MARKS_BYTES + self.bridge.len() + lite + hops + times
     }
 
     /// Appends the copy to the body of a batch, in the layout of `record::batch`. The record must have no defect.
@@ -213,6 +220,14 @@ impl Copier<'_> {
             Some(born) => out.extend_from_slice(born.as_bytes()),
             None => json::int(out, source.record.born_at.0),
         });
+        let born_at = if self.keeps_times { source.record.born_at } else { born_at };
+        if self.keeps_times {
+            write_with(out, p::TIMES, |out| {
+                json::int(out, born_at.0);
+                out.push(b',');
+                json::int(out, source.record.stored_at.0);
+            });
+        }
         // An inward copy names no store, because the remote cluster has the message even if the store ID changes.
         let hop = (self.bridge, self.store.filter(|_| self.is_outward));
         path.write(hop, &Record { born_at, ..source.record }, self.topics.1, out);
@@ -264,6 +279,8 @@ pub fn is_broker_property(name: &str) -> bool {
             | p::MULTI_QUEUE_OFFSET
             | p::LITE_FIRST
             | p::MOVED_FROM
+            | p::MOVED_OFFSET
+            | p::TIMES
             | p::LANE
             | p::LANE_END
             | p::LANE_ENTRY
@@ -321,6 +338,7 @@ mod tests {
         lane: 0xA,
         run: 3,
         lite: &LiteRule::Keep,
+        keeps_times: false,
     };
 
     fn source(properties: &str) -> SourceRecord<'_> {
@@ -358,6 +376,12 @@ mod tests {
     }
 
     #[test]
+    fn only_the_marks_of_a_drain_name_a_former_broker() {
+        assert_eq!(source("__MOVED_FROM\u{1}b\u{2}__MOVED_OFFSET\u{1}7").moved_from(), Some("b"));
+        assert_eq!(source("__MOVED_FROM\u{1}b").moved_from(), None);
+    }
+
+    #[test]
     fn a_missing_key_is_derived_from_the_record() {
         let text = copied(&COPIER, "UNIQ_KEY=");
         assert_eq!((text.find(' '), &text), (Some("UNIQ_KEY=".len() + 32), &copied(&COPIER, "")));
@@ -384,7 +408,7 @@ mod tests {
         #[test]
         fn a_copy_stays_within_its_size_estimate(text in "(UNIQ_KEY|BRIDGE_VIA|BRIDGE_HOPS|BRIDGE_BORN|,|a|é|\u{1}|\u{2}){0,12}", born: i64) {
             let rule = LiteRule::Set("lite".into());
-            let copier = Copier { run: i64::MAX as u64, lite: &rule, ..COPIER };
+            let copier = Copier { run: i64::MAX as u64, lite: &rule, keeps_times: true, ..COPIER };
             let mut source = SourceRecord { offset: i64::MAX as u64, ..source(&text) };
             source.record.born_at = Unix(born);
             let mut out = Vec::new();

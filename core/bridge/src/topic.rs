@@ -45,6 +45,7 @@ pub struct Names {
     /// The destination as `topic` or `parent/name`.
     pub destination: String,
     pub lite: LiteRule,
+    pub keeps_times: bool,
     /// The key of the saved source brokers. An embedded bridge has one local broker, and needs no list for it.
     pub sources_key: Option<usize>,
     /// The key of a value that is saved once the start position has been applied. Later queues are copied whole.
@@ -113,7 +114,17 @@ impl Topic {
         let sources_key = (side == Side::Remote || config.standalone).then(|| add("sources"));
         let start_key = (mapping.start != Start::Earliest).then(|| add("start"));
         let mapping = mapping.clone();
-        let names = Arc::new(Names { index, side, mapping, source_queue, destination, lite, sources_key, start_key });
+        let names = Arc::new(Names {
+            index,
+            side,
+            mapping,
+            source_queue,
+            destination,
+            lite,
+            sources_key,
+            start_key,
+            keeps_times: config.keeps_times,
+        });
         Self {
             gone: Vec::new(),
             absence: None,

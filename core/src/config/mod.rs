@@ -204,6 +204,8 @@ pub struct BrokerConfig {
     /// Permission bits of the broker: 4 allows reads, and 2 allows writes. As in Apache RocketMQ, the broker itself
     /// enforces the write bit only for ordered topics. Apache RocketMQ setting: `brokerPermission`. Default: 6.
     pub permission: i32,
+    /// Whether a retired broker registers and serves reads. Default: false.
+    pub read_retired: bool,
     /// Whether clients may trace new messages. Apache RocketMQ setting: `traceOn`. Default: `true`.
     pub trace_on: bool,
     /// Maximum number of topics. Default: 50,000, so that a NameServer registration fits in one frame.
@@ -386,6 +388,7 @@ impl Default for BrokerConfig {
             auto_create_topic: true,
             default_topic_queues: 8,
             permission: 6,
+            read_retired: false,
             trace_on: true,
             max_topics: 50_000,
             max_light_queues: 2_000_000,

@@ -50,6 +50,7 @@ crate::settings_with_tls! {
     "frontDoor" "front-door" live front_door = front_door() as format_optional, "HOST:PORT through which outside clients use the whole cluster.";
     "frontDoorListen" "" fixed front_door_listen = listen_address() as format_optional, "IP:PORT at which this broker accepts the front door's clients. If unset, the broker's IP address with the port of frontDoor.";
     "brokerPermission" "" live permission = number(0..=6), "Broker permission bits: 4 is read-only, 2 is write-only, and 6 is read-write. Without write permission, producers stop routing messages to this broker, but the broker still accepts direct sends, except to ordered topics.";
+    "readRetiredStore" "" fixed read_retired = boolean(), "Register and serve reads although `skylark drain` or `skylark retire` has retired the store. Use a NameServer outside the store's former cluster.";
     "traceOn" "" live trace_on = boolean(), "Whether clients that have tracing enabled record traces of this broker's new messages.";
 
     "storePathRootDir" "dir" fixed store_dir = path(), "Store directory; created if it does not exist.";

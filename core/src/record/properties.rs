@@ -89,8 +89,12 @@ pub const MULTI_DISPATCH: &str = "INNER_MULTI_DISPATCH";
 pub const MULTI_QUEUE_OFFSET: &str = "INNER_MULTI_QUEUE_OFFSET";
 /// If `true`, the record is the first of its lite topic, and replaces any earlier messages there. Set by the broker.
 pub const LITE_FIRST: &str = "__LITE_FIRST";
-/// The broker from which a drain has moved a lite message.
+/// The broker from which a drain has moved a lite message or history.
 pub const MOVED_FROM: &str = "__MOVED_FROM";
+/// In history that a drain has moved, the queue offset of the original.
+pub const MOVED_OFFSET: &str = "__MOVED_OFFSET";
+/// The born time and the store time that an administrator gives a message, as `BORN,STORED` in Unix ms. Never stored.
+pub const TIMES: &str = "__TIMES";
 /// The subject of the token that the message was sent with. Set by the broker.
 pub const SUBJECT: &str = "__SUBJECT";
 /// In the header of a conditional send, the name of its [lane](crate::wire::lane). Never stored.
@@ -211,6 +215,8 @@ pub struct SystemProperties<'a> {
     pub has_dispatch: bool,
     /// Whether [`LANE`] or [`LANE_END`] is present.
     pub has_lane: bool,
+    /// Whether [`TIMES`] is present.
+    pub has_times: bool,
     /// Whether `__SHARDINGKEY` is present.
     pub ordered: bool,
     /// Whether a [`RESERVED`] property is present, which the broker must remove.
@@ -222,7 +228,7 @@ pub struct SystemProperties<'a> {
 }
 
 /// Properties that are never stored as a producer sent them. The broker removes them with [`without`].
-pub const RESERVED: [&str; 6] = [CRC32, POP_CK, SUBJECT, LANE, LANE_END, LANE_ENTRY];
+pub const RESERVED: [&str; 8] = [CRC32, POP_CK, SUBJECT, LANE, LANE_END, LANE_ENTRY, MOVED_OFFSET, TIMES];
 
 impl<'a> SystemProperties<'a> {
     /// Returns whether the message names a light queue or carries offsets in one.
@@ -250,6 +256,7 @@ impl<'a> SystemProperties<'a> {
             has_lite: false,
             has_dispatch: false,
             has_lane: false,
+            has_times: false,
             ordered: false,
             reserved: false,
             light: false,
@@ -281,7 +288,8 @@ impl<'a> SystemProperties<'a> {
                 LITE_TOPIC => system.has_lite = true,
                 MULTI_DISPATCH | MULTI_QUEUE_OFFSET | LITE_FIRST => system.has_dispatch = true,
                 SHARDING_KEY => system.ordered = true,
-                CRC32 | POP_CK | SUBJECT | LANE_ENTRY => system.reserved = true,
+                CRC32 | POP_CK | SUBJECT | LANE_ENTRY | MOVED_OFFSET => system.reserved = true,
+                TIMES => (system.has_times, system.reserved) = (true, true),
                 LANE | LANE_END => (system.has_lane, system.reserved) = (true, true),
                 _ => {}
             }

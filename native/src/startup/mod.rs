@@ -284,6 +284,10 @@ impl RunningBroker {
 
     /// Waits until the broker has registered with a NameServer.
     pub(crate) async fn wait_registered(&self) -> Result<(), CommandError> {
+        if self.broker.engine.read(Broker::is_out_of_service) {
+            let reason = "cannot start: the store is retired; use an empty directory, or pass --read-retired-store true to read it";
+            return self.stop().await.and(Err(CommandError::Failed(reason.into())));
+        }
         let mut registered = self.registered.clone();
         let outcome = tokio::time::timeout(TIMEOUT, registered.wait_for(|outcome| *outcome)).await;
         if matches!(outcome, Ok(Ok(_))) {

@@ -13,7 +13,7 @@ use crate::cluster_admin::{AUTH, MASTER, SLAVE, start_broker};
 use crate::http_topics::client::{post, stream};
 
 /// A drain in the background, which is killed when it is dropped.
-struct Running(Child);
+pub(super) struct Running(pub Child);
 
 impl Drop for Running {
     fn drop(&mut self) {

@@ -190,7 +190,7 @@ fn dead_letters_get_a_retention_on_every_broker() {
 }
 
 #[test]
-fn drain_moves_kept_messages_and_names_the_history_that_stays() {
+fn drain_moves_kept_messages_and_retire_names_the_history_that_it_abandons() {
     let mut cluster = Cluster::builder().masters(2).settings(CAP).settings("fileReservedTime=0\n").start();
     let cli = Cli { namesrv: &cluster.namesrv.namesrv.clone(), brokers: 2, user: None };
     wait_for_brokers(cli, "broker-0,broker-1");
@@ -218,19 +218,22 @@ fn drain_moves_kept_messages_and_names_the_history_that_stays() {
     }
 
     let history = json!([{ "topic": "audit", "messages": 3 }, { "topic": "unread", "messages": 2 }]);
-    for line in ["drain broker-1 --dry-run", "retire broker-1 --dry-run"] {
-        assert_eq!(cli.json(line)["history"], history);
-        let text = warnings(cli, line);
-        assert!(text.contains("audit (3 messages)") && text.contains("skylark consume"), "{text}");
-    }
-    assert_eq!(cli.json("drain broker-1 --move-unread --yes --timeout 1m")["history"], json!([history[0]]));
+    assert_eq!(cli.json("retire broker-1 --dry-run")["history"], history);
+    let text = warnings(cli, "retire broker-1 --dry-run");
+    assert!(text.contains("audit (3 messages)") && text.contains("skylark drain broker-1"), "{text}");
+    assert!(cli.text("drain broker-1 --dry-run").contains("The history of audit (3 messages) goes to broker-0."));
+    assert_eq!(
+        column(&cli.json("drain broker-1 --move-unread --yes --timeout 1m")["movedHistory"], "messages"),
+        [3, 2]
+    );
     cluster.stop(1);
     overwrite_log(cluster.node(0));
     assert_eq!(find(&cli.json("retire broker-0 --dry-run")["abandoned"], "kind", "dead-letters")["count"], 1);
     assert_eq!(consume(cli, "rooms --lite ann --offset 1 --count 3"), ["1", "2", "3"]);
     assert!(cli.text("topic describe rooms").contains("4; see `skylark topic lite rooms`"));
     assert_eq!(consume(cli, "unread --from earliest --count 2"), ["1", "2"]);
-    for topic in ["unread", "%DLQ%billing", "rooms"] {
+    assert_eq!(consume(cli, "audit --from earliest --count 3"), ["a", "b", "c"]);
+    for topic in ["audit", "unread", "%DLQ%billing", "rooms"] {
         assert_eq!(storage(cli, topic, "retentionBytes"), [1 << 20]);
         assert!(storage(cli, topic, "oldestStoredAt")[0].is_i64(), "{topic}");
     }

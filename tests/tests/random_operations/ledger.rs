@@ -12,13 +12,6 @@ const CLIENTS: [&str; 3] = ["java", "npm", "http"];
 const KEYS: usize = 4;
 const DELAY_MS: u64 = 3000;
 
-/// The open faults that the test meets. It counts their victims instead of failing. A fix removes its entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum KnownFault {
-    /// S4: a drain leaves retained history on the retired broker.
-    DrainStrandsHistory,
-}
-
 /// An acknowledged message, whose body is `SENDER KIND KEY NUMBER`.
 struct Sent {
     body: String,
@@ -57,7 +50,6 @@ pub struct Ledger {
     destroyed_at: BTreeMap<String, u64>,
     /// The latest error, by sender and kind.
     errors: BTreeMap<String, String>,
-    known: BTreeMap<KnownFault, usize>,
     violations: Violations,
 }
 
@@ -135,12 +127,6 @@ impl Ledger {
         }
     }
 
-    fn count_victims(&mut self, fault: KnownFault, count: usize) {
-        if count > 0 && self.known.insert(fault, count) != Some(count) {
-            println!("          # the known fault {fault:?} has cost {count} messages");
-        }
-    }
-
     pub fn check_progress(&self, start: usize) -> Result<(), String> {
         for sender in CLIENTS.iter().flat_map(|client| KINDS.map(|kind| format!("{client} {kind}"))) {
             if self.sent[start..].iter().filter(|sent| sent.body.starts_with(&sender)).count() < KEYS {
@@ -171,19 +157,14 @@ impl Ledger {
 
     /// Checks that a new reader has found the first `end` messages. A drain gives up the consumed messages of topics
     /// without a retention, except in lite topics.
-    pub fn check_history(&mut self, end: usize, found: &BTreeSet<&str>, has_retention: bool) -> Result<(), String> {
-        let (mut violations, mut stranded) = (Violations::default(), 0);
+    pub fn check_history(&self, end: usize, found: &BTreeSet<&str>, has_retention: bool) -> Result<(), String> {
+        let mut violations = Violations::default();
         for sent in self.sent[..end].iter().filter(|sent| !sent.is_destroyed && !found.contains(&*sent.body)) {
-            if !sent.is_drained || sent.kind() == "lite" {
+            if has_retention || !sent.is_drained || sent.kind() == "lite" {
                 violations.add("rule 1: a retained message is not readable", [sent.describe()]);
-            } else if has_retention {
-                stranded += 1;
             }
         }
-        violations
-            .is_empty()
-            .then(|| self.count_victims(KnownFault::DrainStrandsHistory, stranded))
-            .ok_or_else(|| violations.to_string())
+        violations.is_empty().then_some(()).ok_or_else(|| violations.to_string())
     }
 
     pub fn assert_no_violations(&self) {
@@ -191,6 +172,6 @@ impl Ledger {
     }
 
     pub fn summary(&self) -> String {
-        format!("{} messages; victims of known faults: {:?}", self.sent.len(), self.known)
+        format!("{} messages", self.sent.len())
     }
 }

@@ -3,6 +3,7 @@
 //! Invariant: at most one broker accepts a parent's lite messages, and it has all the earlier ones.
 
 use skylark_core::record::properties::{self, LITE_TOPIC};
+use skylark_core::topic_attributes::TopicPolicy;
 use skylark_core::wire::body::drain::{DrainAction, DrainStep, ObligationKind, ReadCursor};
 use skylark_core::wire::types::TopicConfig;
 
@@ -28,7 +29,9 @@ impl<H: DrainHost> Drain<'_, H> {
                 self.copy_start_offsets(&self.survey().await?).await?;
             }
             let (target, mut cursor) = (&target.broker, ReadCursor::default());
-            self.step(target, DrainAction::ExpectLite, topic).await?;
+            let since = TopicPolicy::of(&parent.attributes).arrived_at;
+            let expect = DrainStep { since, ..DrainStep::new(DrainAction::ExpectLite, topic) };
+            self.cluster.run_drain_step(target, &expect).await?;
             let mut catch_up = async || {
                 let end = self.cluster.drain_status(source, &[]).await?.unwrap_or_default().log_end;
                 self.copy_lite_messages((source, target), topic, &mut cursor, end).await

@@ -15,6 +15,7 @@ use skylark_core::wire::request::{Admin, Body, Request};
 
 use super::survey::Survey;
 use super::{Drain, DrainHost, SHORT_POLL_MS};
+use crate::operator::retention::has_history;
 use crate::operator::topic::lite_since;
 use crate::operator::{Broker, DLQ_PREFIX, Result, Selection, original_topic, parse_records};
 
@@ -119,7 +120,8 @@ impl<H: DrainHost> Drain<'_, H> {
         let source = &survey.source.broker;
         for Obligation { kind, topic, .. } in self.cluster.local_obligations(source).await? {
             let has_moved_lite = survey.source.topics.get(&topic).and_then(lite_since) == Some(LITE_MOVED);
-            if kind != ObligationKind::Unread || !has_moved_lite && !self.moves_unread {
+            let moves_unread = self.moves_unread && !survey.source.topics.get(&topic).is_some_and(has_history);
+            if kind != ObligationKind::Unread || !has_moved_lite && !moves_unread {
                 continue;
             }
             let has_moved = |it: &Record<'_>| has_moved_lite && properties::get(it.properties, LITE_TOPIC).is_some();
@@ -127,7 +129,7 @@ impl<H: DrainHost> Drain<'_, H> {
             loop {
                 let page = self.read(source, &topic, &unread()).await?;
                 let records = split_records(&page)?.into_iter();
-                let records: Vec<_> = records.take_while(|(it, _)| self.moves_unread || has_moved(it)).collect();
+                let records: Vec<_> = records.take_while(|(it, _)| moves_unread || has_moved(it)).collect();
                 if records.is_empty() {
                     break;
                 }

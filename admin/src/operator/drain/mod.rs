@@ -3,6 +3,7 @@
 //! A drain is a series of *rounds*. Each round reads the state of the brokers and does the work that is left, so the
 //! caller can resume after any interruption or error with a newly discovered [`Cluster`].
 
+mod history;
 mod lite;
 mod messages;
 mod survey;
@@ -14,10 +15,13 @@ use skylark_core::wire::body::drain::{
     DrainAction, DrainState, DrainStep, GroupPosition, LITE_MOVED, Obligation, ObligationKind,
 };
 use skylark_core::wire::body::placement::{KEYS_MOVING, LITE_SINCE, WRITE};
+use skylark_core::wire::body::storage::PREVIOUS_RETENTION;
+use skylark_core::wire::body::transfer::is_transfer_attribute;
 use skylark_core::wire::request::{Admin, Body, Request};
 use skylark_core::wire::types::TopicConfig;
 
 use self::survey::{Survey, is_writable};
+use super::retention::has_history;
 use super::topic::{is_lite, lite_since};
 use super::{Broker, Cluster, KeyMove, Result, TopicChange, TopicHistory, is_system_group};
 use crate::catalog::CatalogView;
@@ -46,8 +50,8 @@ pub struct DrainReport {
     pub obligations: Vec<Obligation>,
     /// Each topic that no other active broker has, with the broker that gets it.
     pub new_placements: Vec<(String, String)>,
-    /// The histories that stay on the broker.
-    pub history: Vec<TopicHistory>,
+    /// The histories on the broker, each after the name of the broker that gets it.
+    pub history: Vec<(String, TopicHistory)>,
 }
 
 /// The drain of one broker.
@@ -55,7 +59,8 @@ pub struct Drain<'a, H> {
     pub cluster: &'a Cluster,
     pub host: &'a H,
     pub broker: &'a str,
-    /// Whether to move the unread messages of topics without a group, which puts them after newer messages.
+    /// Whether to move the unread messages of topics without a group, which puts them after newer messages unless
+    /// they move as history.
     pub moves_unread: bool,
 }
 
@@ -70,18 +75,13 @@ impl<H: DrainHost> Drain<'_, H> {
         survey.target("")?;
         let obligations = self.cluster.obligations(&survey.source.broker).await?;
         self.cluster.warn_of_paused_producers(&survey.topics().filter(|it| is_writable(it)).collect::<Vec<_>>()).await;
-        let mut history = self.cluster.histories(&survey.source.broker, survey.topics()).await?;
-        history.retain_mut(|TopicHistory { topic, messages }| {
-            let unread = obligations.iter().find(|it| it.kind == ObligationKind::Unread && it.topic == *topic);
-            *messages =
-                messages.saturating_sub(unread.filter(|_| self.moves_unread).and_then(|it| it.count).unwrap_or(0));
-            *messages > 0
-        });
+        let history = self.cluster.histories(&survey.source.broker, survey.topics()).await?.into_iter();
+        let history = history.map(|it| Ok((survey.history_target(&it.topic)?.broker.name.clone(), it)));
         Ok(DrainReport {
             state: survey.source.status.state,
             obligations,
             new_placements: sole.collect::<Result<_>>()?,
-            history,
+            history: history.collect::<Result<_>>()?,
         })
     }
 
@@ -115,9 +115,14 @@ impl<H: DrainHost> Drain<'_, H> {
             self.move_dead_letters(&survey).await?;
             self.move_unread(&survey).await?;
             let obligations = self.cluster.obligations(source).await?;
-            if !obligations.is_empty() {
+            let moves_as_history = |it: &Obligation| {
+                let has_history = survey.source.topics.get(&it.topic).is_some_and(has_history);
+                it.kind == ObligationKind::Unread && self.moves_unread && has_history
+            };
+            if !obligations.iter().all(moves_as_history) {
                 return Ok(Some(obligations));
             }
+            self.move_histories(&survey).await?;
             self.host.sleep(READER_GRACE_MS).await;
             self.copy_start_offsets(&survey).await?;
             let successor = Some(&*survey.target("")?.broker.name);
@@ -125,6 +130,11 @@ impl<H: DrainHost> Drain<'_, H> {
             self.step(source, DrainAction::Retire, "").await?;
         }
         self.cluster.wait_until_unregistered(self.broker, self.host).await?;
+        if let Some(absent) = self.cluster.departed_brokers().await.iter().find(|name| *name != self.broker) {
+            return Err(CommandError::Failed(format!(
+                "{absent} is down, and may have moved history to serve; start it"
+            )));
+        }
         let plan = self.cluster.plan_retirement(self.broker).await?;
         self.cluster.check_no_failure()?;
         let show = |done| self.host.report(&format!("Recorded the retirement in {}", crate::pluralize(done, "topic")));
@@ -227,7 +237,9 @@ impl<H: DrainHost> Drain<'_, H> {
     async fn copy_topic(&self, topic: &TopicConfig, target: &Broker) -> Result<()> {
         self.host.report(&format!("Creating topic {} on {}", topic.name, target.name));
         let mut config = TopicConfig { perm: topic.perm & !WRITE, ..topic.clone() };
-        config.attributes.retain(|(name, _)| name != LITE_SINCE && name != KEYS_MOVING);
+        config.attributes.retain(|(name, _)| {
+            ![LITE_SINCE, KEYS_MOVING, PREVIOUS_RETENTION].contains(&&**name) && !is_transfer_attribute(name)
+        });
         self.cluster.change(target, &Request::UpdateTopic { config }).await
     }
 

@@ -443,12 +443,21 @@ impl Lane {
         let run = if self.has_lanes == Some(true) { self.writer.run } else { 0 };
         let (is_outward, mapping) = (names.side == Side::Local, &names.mapping);
         let topics = (&*mapping.source.topic, &*mapping.destination.topic);
-        Copier { bridge, store: self.store, is_outward, topics, lane: self.placement.id, run, lite: &names.lite }
+        Copier {
+            bridge,
+            store: self.store,
+            is_outward,
+            topics,
+            lane: self.placement.id,
+            run,
+            lite: &names.lite,
+            keeps_times: names.keeps_times,
+        }
     }
 }
 
 fn is_skipped(source: &SourceRecord<'_>, copier: &Copier<'_>, received: &Received, sources: &Sources) -> bool {
-    // A drain waits until the mappings that know a lite topic's former home have read its messages there.
+    // A drain waits until the mappings that know a moved message's former broker have read it there.
     let is_copy = source.moved_from().is_some_and(|home| sources.names().any(|name| name == home));
     is_copy || source.has_passed(copier) || received.contains(source, copier)
 }

@@ -15,6 +15,7 @@ use crate::Broker;
 use skylark_core::ids::LogPos;
 use skylark_core::ordered::OrdSet;
 use skylark_core::prelude::*;
+use skylark_core::record::Record;
 use skylark_core::time::{Now, Unix};
 use skylark_core::wire::names::READER_GROUP;
 use skylark_core::wire::request::{Boundary, LastRead};
@@ -124,6 +125,10 @@ impl<S: Store> Broker<S> {
             Source::Queue(topic, id) if !self.is_slave() => self.log.undispatched_stored_at(*topic, *id, last as u64),
             _ => None,
         });
+        let found = match source {
+            Source::Light(name) if found > Some(stored) => self.light_record_time(name, last as u64)?.or(found),
+            _ => found,
+        };
         let end = self.source_end(source).unwrap_or(0).max(self.invisible_end(source) as i64);
         if (self.is_slave() || last < end) && found.is_none_or(|found| found == stored) {
             return Ok(since_restart);
@@ -137,6 +142,16 @@ impl<S: Store> Broker<S> {
             Source::Light(name) => self.search_light(name, newer, Boundary::Lower)? as i64,
         };
         Ok(Some(first_newer.min(check.before_last.start as i64).min(since_restart.unwrap_or(last))))
+    }
+
+    /// Returns the store time in the record of a lite message. Its entry has a later one if the record's time is out of
+    /// order, as after the migration of a lite topic that was spread over several queues.
+    fn light_record_time(&self, name: &str, offset: u64) -> Result<Option<Unix>, CacheMiss> {
+        let mut entries = Vec::new();
+        let first = self.log.read_light(name, offset, 1, &mut entries)?;
+        let Some(entry) = entries.first().filter(|_| first == offset) else { return Ok(None) };
+        let slice = self.log.record_at(entry.unit.at)?;
+        Ok(slice.and_then(|slice| Some(Record::parse(slice.as_ref()).ok()?.0.stored_at)))
     }
 
     /// Returns whether a group consists of push consumers, or may not have sent its heartbeat yet.

@@ -17,7 +17,7 @@ use skylark_store::{Store, Table};
 
 use crate::machine::not_master;
 use crate::tables::drain_state::{FLOOR_PREFIX, FORMER_HOMES, PAUSED, RECALL_EPOCH, SEALED_AT, STATE};
-use crate::tables::topics::{READ, WRITE, check_characters, plain_config};
+use crate::tables::topics::{WRITE, check_characters};
 use crate::{Broker, HandlerResult, bad_body};
 
 const STARTED_AT: &str = "startedAt";
@@ -39,6 +39,7 @@ impl<S: Store> Broker<S> {
         }
         let text = |key| self.drain_value(key).unwrap_or_default();
         let status = DrainStatus {
+            accepts_transfers: true,
             broker: self.config.name.clone(),
             cluster: self.config.cluster.clone(),
             former_homes: self.former_lite_homes().map(String::from).collect(),
@@ -85,7 +86,16 @@ impl<S: Store> Broker<S> {
             DrainAction::Cancel => {
                 self.set_drain_values(&[STATE, SEALED_AT, STARTED_AT, READ_ONLY].map(|key| (key, "")));
             }
-            DrainAction::ExpectLite => self.expect_lite(topic)?,
+            DrainAction::ExpectHistory => self.expect_history(&step)?,
+            DrainAction::SkipHistory => {
+                self.skip_history(topic, &self.incoming_queues(topic, &step.broker));
+                return self.reply_when_durable(call, Table::ConsumerOffsets);
+            }
+            DrainAction::AdoptHistory => self.adopt_history(now, &step)?,
+            DrainAction::ExpectLite => {
+                self.expect_lite(topic)?;
+                self.record_arrival(topic, step.since);
+            }
             DrainAction::PauseLite => {
                 self.record_lite_since(topic);
                 self.set_drain_values(&[(PAUSED, topic)]);
@@ -111,16 +121,16 @@ impl<S: Store> Broker<S> {
         if self.is_slave() {
             return Err(not_master());
         }
-        if !step.topic.is_empty() || matches!(step.action, A::ExpectLite | A::AdoptLite) {
+        if !step.topic.is_empty() || matches!(step.action, A::ExpectLite | A::AdoptLite | A::SkipHistory) {
             self.existing_topic(&step.topic)?;
         }
         let state = self.drain_state();
         let is_allowed = match step.action {
             A::Retire | A::Abandon | A::Export => self.drain_value(SEALED_AT).is_some(),
-            A::SetOffsets | A::Start | A::AdoptLite => state != DrainState::Retired,
+            A::SetOffsets | A::Start | A::AdoptLite | A::SkipHistory | A::AdoptHistory => state != DrainState::Retired,
             A::Cancel => state != DrainState::Retired && self.drain_value(PAUSED).is_none(),
             A::Seal | A::PauseLite => state == DrainState::Draining,
-            A::ExpectLite => state == DrainState::Active,
+            A::ExpectLite | A::ExpectHistory => state == DrainState::Active,
             A::ListLite | A::ReleaseLite => self.is_lite_frozen(&step.topic),
         };
         let reason = || format!("the broker is {} and is not ready for the step {}", state.name(), step.action.name());
@@ -245,25 +255,13 @@ impl<S: Store> Broker<S> {
         self.wake_pulls(now, readers);
     }
 
-    fn set_drain_values(&mut self, values: &[(&str, &str)]) {
+    pub(super) fn set_drain_values(&mut self, values: &[(&str, &str)]) {
         // The state affects the registered permissions of other topics.
         self.links.request_full_registration(self.now.mono);
         self.set_attributes(DRAIN_TOPIC, values);
     }
-
-    /// Sets attributes that clients cannot change. An empty value removes an attribute.
-    fn set_attributes(&mut self, topic: &str, values: &[(&str, &str)]) {
-        let mut config = self.topic_config(topic).cloned().unwrap_or_else(|| plain_config(topic, 1, READ));
-        for (key, value) in values {
-            config.attributes.retain(|(name, _)| name != key);
-            config.attributes.extend((!value.is_empty()).then(|| (String::from(*key), String::from(*value))));
-        }
-        config.attributes.sort();
-        let key = self.log.topic(topic);
-        self.tables.topics.set(self.now.wall, config, key);
-    }
 }
 
-fn conflict(reason: &str) -> Refusal {
+pub(super) fn conflict(reason: &str) -> Refusal {
     Refusal::new(Code::ILLEGAL_OPERATION, format!("{reason}; repeat `skylark drain`"))
 }

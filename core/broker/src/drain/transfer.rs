@@ -1,7 +1,7 @@
 //! Reads the records of a draining broker, and stores them on another one.
 //!
-//! Invariant: a repeated import stores nothing. A lite message keeps its offset in its lite topic, and any other record
-//! enters a lane with its offset in the source queue.
+//! Invariant: a repeated import stores nothing. A lite message keeps its offset in its lite topic, a copy of history
+//! names its offset, and any other record enters a lane with its offset in the source queue.
 
 use skylark_core::auth::Actions;
 use skylark_core::ids::Call;
@@ -79,7 +79,7 @@ impl<S: Store> Broker<S> {
             let range = broker.log.queues().range(key, id);
             for offset in from.max(range.start)..range.end {
                 if let Some(unit) = broker.log.queues().unit(key, id, offset)?.filter(|unit| unit.size > 0) {
-                    return Ok(Some((unit.at, (id, offset, unit.size as usize))));
+                    return Ok(Some((unit.at, (id, offset, unit))));
                 }
             }
             Ok::<_, CacheMiss>(None)
@@ -89,15 +89,23 @@ impl<S: Store> Broker<S> {
             let from = cursor.offsets.get(id as usize).copied().unwrap_or(0);
             heads.extend(head(self, id, if cursor.is_unread_only { self.first_unread(topic, id) } else { from })?);
         }
-        while let Some((at, (id, offset, size))) = heads.pop_first()
-            && (out.is_empty() || out.len() < PAGE_RECORDS && bytes + size <= PAGE_BYTES)
+        while let Some((at, (id, offset, unit))) = heads.pop_first()
+            && (out.is_empty() || out.len() < PAGE_RECORDS && bytes + unit.size as usize <= PAGE_BYTES)
         {
-            match self.log.record_at(at)? {
-                Some(slice) => out.push(slice),
-                None if at >= self.log.start() => self.skip_undeliverable(at),
-                None => {}
+            match self.log.record_at(at) {
+                Ok(Some(slice)) => out.push(slice),
+                Ok(None) if at >= self.log.start() => self.skip_undeliverable(at),
+                Ok(None) => {}
+                // Old records are rarely in memory, and a page would otherwise end after each one.
+                Err(missing) => {
+                    let next = core::iter::successors(Some((id, offset, unit)), |(id, offset, _)| {
+                        heads.extend(head(self, *id, offset + 1).ok()?);
+                        heads.pop_first().map(|(_, next)| next)
+                    });
+                    return Err(self.log.read_ahead(missing, next.map(|(.., unit)| unit)));
+                }
             }
-            bytes += size;
+            bytes += unit.size as usize;
             heads.extend(head(self, id, offset + 1)?);
         }
         Ok(())
@@ -112,7 +120,8 @@ impl<S: Store> Broker<S> {
         }
     }
 
-    /// Stores records of the broker `source`. `drain` identifies its drain or migration, and is `None` for lite messages.
+    /// Stores records of the broker `source`. `drain` identifies its drain or migration, and is `None` for lite messages
+    /// and history.
     pub(crate) fn import_records(
         &mut self,
         now: Now,
@@ -121,16 +130,14 @@ impl<S: Store> Broker<S> {
         mut bytes: &[u8],
     ) -> Result<(), PutError> {
         check_name("broker", source)?;
+        self.check_accepts_writes()?;
+        self.check_transfer_space(bytes.len())?;
         self.check_writable()?;
         if self.drain_state() != DrainState::Active && source != self.config.name {
             return Err(self.drain_refusal().into());
         }
         if self.sync_replicas_available(self.log.end()) == Some(false) {
             return Err(unavailable("too few slaves are in sync (inSyncReplicas); check the slaves").into());
-        }
-        if !self.log.fits_cap(bytes.len()) {
-            self.log.rerun_retention();
-            return Err(unavailable("the moved messages do not fit in the log; raise maxLogBytes").into());
         }
         let caller = self.conn_identity(call.conn);
         while !bytes.is_empty() {
@@ -147,6 +154,7 @@ impl<S: Store> Broker<S> {
             }
             match drain {
                 Some(drain) => self.import_message(now, &format!("{source}:{drain}"), &record)?,
+                None if is_history_of(source, &record) => self.import_history(source, &record)?,
                 None => self.import_lite(source, &record)?,
             }
             bytes = rest;
@@ -171,7 +179,8 @@ impl<S: Store> Broker<S> {
         }
         let (topic, dropped) =
             if is_deferred { (TIMER_TOPIC, p::TIMER_DEL_UNIQKEY) } else { (record.topic, p::MULTI_DISPATCH) };
-        let text = p::without(record.properties, &[p::CRC32, p::LANE_ENTRY, p::MULTI_QUEUE_OFFSET, dropped]);
+        let text =
+            p::without(record.properties, &[p::CRC32, p::LANE_ENTRY, p::MULTI_QUEUE_OFFSET, p::MOVED_OFFSET, dropped]);
         let queue_id = record.queue_id.rem_euclid(self.topic_config(topic).map_or(1, |it| it.read_queues.max(1)));
         let copy = NewRecord::from_record(record, &text);
         self.append_import(&NewRecord { topic, queue_id, stored_at: now.wall, extra: &extra, ..copy })
@@ -197,7 +206,7 @@ impl<S: Store> Broker<S> {
         self.append_import(&NewRecord { queue_id: MOVED_QUEUE as i32, extra: &extra, ..copy })
     }
 
-    fn append_import(&mut self, record: &NewRecord<'_>) -> Result<(), PutError> {
+    pub(super) fn append_import(&mut self, record: &NewRecord<'_>) -> Result<(), PutError> {
         self.check_accepts_writes()?;
         let sys_flag = record.sys_flag & !sys_flag::TRANSACTION;
         let record = NewRecord { store_host: self.config.host, sys_flag, ..*record };
@@ -222,4 +231,10 @@ impl<S: Store> Broker<S> {
         self.log.enqueue_ack(watermarks, end, deadline, PendingAck { call, reply: Reply::Done, started_at: now.mono });
         self.dispatch_and_ack(now);
     }
+}
+
+/// Returns whether the drain of `source` has made this copy. History from an earlier drain names another broker.
+fn is_history_of(source: &str, record: &Record<'_>) -> bool {
+    let get = |name| p::get(record.properties, name);
+    get(p::MOVED_OFFSET).is_some() && get(p::MOVED_FROM) == Some(source)
 }

@@ -21,7 +21,7 @@ use crate::tables::topics::DLQ;
 
 /// An upper bound on the bytes of a record besides its body and the producer's properties, unless its names are
 /// unusually long.
-const RECORD_OVERHEAD: usize = 512;
+pub(crate) const RECORD_OVERHEAD: usize = 512;
 /// Preallocated log space that sends leave unused while a hold exists, in bytes. If another program fills the disk, a
 /// bridge can still write the lane markers that it needs to start, and a Raft leader can still record commits.
 const RESERVED_BYTES: usize = 64 << 10;

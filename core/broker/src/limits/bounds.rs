@@ -104,11 +104,12 @@ impl<S: Store> Broker<S> {
         // The shortest expiration is a minute, so a queue in active use needs no lookups.
         idle_ms > 60_000
             && LiteTopic::from_queue(name)
-                .and_then(|lite| self.tables.topics.get(lite.parent)?.policy.lite_expiration_ms)
-                .is_some_and(|expiration_ms| idle_ms > expiration_ms)
-&& !self.log.has_invisible_light(name)
-// The newer messages of an incoming lite topic may not have arrived yet.
-&& LiteTopic::from_queue(name).is_none_or(|lite| !self.is_lite_elsewhere(lite.parent))
+                .and_then(|lite| self.tables.topics.get(lite.parent))
+                .and_then(|it| Some((it.policy.lite_expiration_ms?, now.0.saturating_sub(it.policy.arrived_at))))
+                .is_some_and(|(expiration_ms, since_arrival_ms)| idle_ms.min(since_arrival_ms) > expiration_ms)
+            && !self.log.has_invisible_light(name)
+            // The newer messages of an incoming lite topic may not have arrived yet.
+            && LiteTopic::from_queue(name).is_none_or(|lite| !self.is_lite_elsewhere(lite.parent))
             && self.light_held_from(name).is_none_or(|held| held >= state.max)
     }
 

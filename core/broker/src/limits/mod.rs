@@ -6,7 +6,7 @@
 //! | `holds`, `claims` | the messages that a hold or a group still needs |
 //! | `admission`, `bridges` | makes a send wait, or refuses it, when the log is full |
 
-mod admission;
+pub mod admission;
 mod bounds;
 pub mod bridges;
 mod claims;

@@ -29,6 +29,8 @@ pub struct Cap {
     /// The size that bridges may give the log, or 0 for any, and the log end that a waiting bridge needs.
     pub bridge_limit: u64,
     bridge_end: LogPos,
+    /// The size that a drain or a migration may give the log before its disk is nearly full, or 0 if that is unknown.
+    pub transfer_limit: u64,
     /// The log start at the time when a send first had to wait, and that time.
     waiting_since: Option<(LogPos, Instant)>,
     /// The log start and the time of the last retention run that had to delete segments for the limit.
@@ -46,6 +48,7 @@ impl Cap {
             forced_end: LogPos(0),
             bridge_limit: 0,
             bridge_end: LogPos(0),
+            transfer_limit: 0,
             waiting_since: None,
             last_attempt: None,
             is_held: false,
@@ -76,6 +79,13 @@ impl<S: Store, A> Log<S, A> {
         let fits = self.start_for(end, self.cap.bridge_limit) == self.start();
         self.cap.bridge_end = if fits { LogPos(0) } else { end };
         fits
+    }
+
+    /// Returns whether `len` bytes of a transfer fit in `maxLogBytes`, and on the disk. Both keep 5% for producers.
+    pub fn room_for_transfer(&self, len: usize) -> (bool, bool) {
+        let Cap { limit, max_log_bytes, transfer_limit, .. } = self.cap;
+        let fits = |limit| self.start_for(self.end_after(len).max(self.end().plus(len as u64)), limit) == self.start();
+        (fits(limit.saturating_sub(max_log_bytes / 20).max(limit.min(1))), fits(transfer_limit))
     }
 
     /// Returns the log start that an append of `len` bytes needs for `maxLogBytes`, or else for the limit of bridges.

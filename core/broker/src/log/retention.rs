@@ -345,6 +345,7 @@ impl<S: Store, A> Log<S, A> {
     /// for [`Self::delete_planned`].
     pub fn handle_measured(&mut self, now: Now, config: &BrokerConfig, load_id: LoadId, usage: &DiskUsage) {
         let space = [usage.log, usage.queues];
+        self.cap.transfer_limit = usage.log.map_or(0, |disk| config.retention.safe_size(self.size(), disk).max(1));
         let disk = usage.log.filter(|_| config.when_log_full != WhenLogFull::DropOldest);
         self.retention.max_size = disk.map(|disk| self.size().saturating_add(disk.free));
         let disk = disk.filter(|_| config.retention.clean_forcibly);

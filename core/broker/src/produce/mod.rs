@@ -7,4 +7,5 @@ mod priority;
 pub mod recall;
 pub mod request_reply;
 pub mod send;
+mod transfer;
 pub mod types;

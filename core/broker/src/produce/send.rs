@@ -46,6 +46,8 @@ use crate::{Broker, HandlerResult};
 /// Maximum number of messages in a batch. The limit bounds the memory used for per-message state while the batch is
 /// stored.
 const MAX_BATCH: usize = 1 << 16;
+/// A wasm broker takes no part in transfers, and ignores the times of a message.
+const ACCEPTS_TRANSFERS: bool = cfg!(not(target_family = "wasm"));
 
 impl<S: Store> Broker<S> {
     pub(crate) fn send(&mut self, now: Now, call: Call, send: &SendMessage<'_>) -> Admission {
@@ -136,6 +138,13 @@ impl<S: Store> Broker<S> {
             props.has_lane.then(|| self.check_conditional_send(call.conn, send.properties, props.half)).transpose()?;
         self.validate_message(send, &props)?;
         let destination = self.writable_destination(send, props.has_lite)?;
+        let (mut send, mut stored_at) = (send, now.wall);
+        let transferred;
+        if props.has_times && ACCEPTS_TRANSFERS {
+            let times = self.admit_transferred_send(call.conn, send, &destination, [send.properties].into_iter())?;
+            transferred = SendMessage { born_at: times[0].0, ..*send };
+            (send, stored_at) = (&transferred, times[0].1);
+        }
         let generated_key = props.unique_key.is_none().then(|| self.defaults.unique_keys.next(now));
         props.unique_key = props.unique_key.or(generated_key.as_deref());
         let unique_key = props.unique_key.unwrap_or_default();
@@ -147,7 +156,7 @@ impl<S: Store> Broker<S> {
             props.light = true;
         }
         let stored = self.put(
-            now,
+            Now { wall: stored_at, ..now },
             self.born_host(call.conn, send),
             send,
             &props,
@@ -285,7 +294,7 @@ impl<S: Store> Broker<S> {
         // The messages are checked for lite topics below.
         let destination = self.writable_destination(send, true)?;
         let (mut entries, mut kind) = (Vec::<BatchMessage<'_>>::new(), MessageKind::Normal);
-        let (mut has_light, mut all_lite) = (header.has_lite, true);
+        let (mut has_light, mut all_lite, mut has_times) = (header.has_lite, true, false);
         for entry in batch::entries(send.body) {
             let entry = entry.map_err(|e| illegal(&format!("malformed batch body: {e}")))?;
             let props = SystemProperties::parse(entry.properties);
@@ -296,6 +305,7 @@ impl<S: Store> Broker<S> {
             kind = MessageKind::of(&props);
             has_light |= props.has_light_properties();
             all_lite &= props.has_lite;
+            has_times |= props.has_times;
             entries.push((
                 entry.flag,
                 strip_reserved(entry.properties, &props),
@@ -308,6 +318,11 @@ impl<S: Store> Broker<S> {
         }
         if !all_lite && self.tables.topics.for_send(send.topic).is_some_and(|(_, rules)| rules.is_lite) {
             return Err(lite_required(send.topic).into());
+        }
+        let mut times = Vec::new();
+        if has_times && ACCEPTS_TRANSFERS {
+            let texts = batch::entries(send.body).flatten().map(|entry| entry.properties);
+            times = self.admit_transferred_send(call.conn, send, &destination, texts)?;
         }
         self.check_log_space(send, entries.len())?;
         if has_light {
@@ -325,6 +340,9 @@ impl<S: Store> Broker<S> {
             })
             .collect();
         records[0].0.prepared_offset = header.fingerprint;
+        for ((record, ..), times) in records.iter_mut().zip(times) {
+            (record.born_at, record.stored_at) = times;
+        }
         let extras = lane.map(|first| EntryProperties::new(first, records.len(), &default_properties));
         if let Some(extras) = &extras {
             records.iter_mut().zip(extras.iter()).for_each(|((record, ..), extra)| record.extra = extra);
@@ -361,6 +379,11 @@ impl<S: Store> Broker<S> {
         if send.batch && (props.half || props.delay > 0 || props.timer) {
             return Err(illegal(
                 "a batch cannot contain delayed or transactional messages (DELAY, TIMER or TRAN_MSG property); send them individually",
+            ));
+        }
+        if props.has_times && (props.half || props.delay > 0 || props.timer) {
+            return Err(illegal(
+                "a delayed or transactional message cannot set its times; remove the property __TIMES",
             ));
         }
         Ok(())

@@ -11,7 +11,6 @@ use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::topic_attributes::set_lite_since;
 use skylark_core::wire::body::KeyValues;
-use skylark_core::wire::body::drain::DrainState;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::Request;
@@ -91,7 +90,7 @@ impl<S: Store> Broker<S> {
     pub(crate) fn poll_register(&mut self) {
         let (now, version) = (self.now.mono, self.tables.topics.version());
         // A retired or excluded broker disconnects, which removes it from the routes.
-        let is_excluded = self.exclusion().is_some() || self.drain_state() == DrainState::Retired;
+        let is_excluded = self.exclusion().is_some() || self.is_out_of_service();
         for at in 0..self.links.namesrvs.len() {
             let namesrv = &mut self.links.namesrvs[at];
             if (is_excluded || namesrv.pending.is_some_and(|pending| pending.deadline <= now))

@@ -67,7 +67,9 @@ impl<S: Store> Broker<S> {
             }
             let expired_by = |retention: Retention| {
                 let age = retention.max_age_ms(self.default_retention_ms());
-                let old = kept.parts_of(name).take_while(|part| part.newest.0 < self.now.wall.0.saturating_sub(age));
+                let old = kept
+                    .parts_of(name)
+                    .take_while(|part| part.newest.0.max(policy.arrived_at) < self.now.wall.0.saturating_sub(age));
                 let expired = old.last().map_or(LogPos(0), |part| part.id.to);
                 if by_age > run.old_start && age <= self.default_retention_ms() { expired.max(by_age) } else { expired }
             };

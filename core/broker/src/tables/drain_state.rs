@@ -6,6 +6,7 @@ use skylark_core::ids::QueueOffset;
 use skylark_core::prelude::*;
 use skylark_core::wire::body::drain::{DrainState, LITE_INCOMING, LITE_MOVED, MOVED_QUEUE};
 use skylark_core::wire::body::placement::{LITE_SINCE, REPLACED_BROKERS, parse_replaced};
+use skylark_core::wire::body::transfer::IncomingQueue;
 use skylark_core::wire::light::LiteTopic;
 use skylark_core::wire::names::{DRAIN_TOPIC, READER_GROUP, TOOLS_GROUP};
 use skylark_core::wire::reply::Refusal;
@@ -30,6 +31,11 @@ impl<S: Store> Broker<S> {
     /// Returns whether this broker is active, draining or retired.
     pub fn drain_state(&self) -> DrainState {
         self.drain_value(STATE).and_then(DrainState::parse).unwrap_or_default()
+    }
+
+    /// Returns whether this broker is retired, and was not started to be read.
+    pub fn is_out_of_service(&self) -> bool {
+        self.drain_state() == DrainState::Retired && !self.config.read_retired
     }
 
     /// Returns the brokers whose lite topics have moved to this one with their offsets.
@@ -82,8 +88,12 @@ impl<S: Store> Broker<S> {
     /// Makes a reader look up the route if it must read elsewhere. Skylark's readers use only the home of a lite topic,
     /// whereas bridges and Apache's clients read every broker of its parent.
     pub(crate) fn check_reader_stays(&self, pull: &PullMessage<'_>, name: &str) -> Result<(), Refusal> {
-        if self.drain_state() == DrainState::Retired && pull.group == READER_GROUP {
-            return Err(self.drain_refusal());
+        if self.drain_state() == DrainState::Retired {
+            if self.config.read_retired {
+                return Ok(());
+            } else if pull.group == READER_GROUP {
+                return Err(self.drain_refusal());
+            }
         }
         let uses_home = pull.sys_flag & pull_flag::FOLLOW != 0 || pull.last_read.is_some();
         match self.tables.topics.has_drain_topic().then(|| LiteTopic::from_queue(name)).flatten() {
@@ -105,11 +115,13 @@ impl<S: Store> Broker<S> {
         exists.then(|| self.log.light_next_offset(name))
     }
 
-    /// Returns whether a queue has only moved lite messages, on which the parent's groups have no claim.
+    /// Returns whether a queue has only moved lite messages or incoming history, on which no group has a claim.
     pub(crate) fn is_moved_queue(&self, topic: &str, id: u32) -> bool {
-        id == MOVED_QUEUE
-            && self.tables.topics.has_drain_topic()
-            && self.topic_config(topic).is_some_and(|it| it.read_queues.max(it.write_queues) as u32 <= id)
+        self.tables.topics.has_drain_topic()
+            && self.topic_config(topic).is_some_and(|it| {
+                it.read_queues.max(it.write_queues) as u32 <= id
+                    && (id == MOVED_QUEUE || IncomingQueue::list(&it.attributes).any(|queue| queue.id == id))
+            })
     }
 
     #[inline]

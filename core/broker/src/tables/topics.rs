@@ -38,7 +38,7 @@ pub use skylark_core::wire::body::placement::{READ, WRITE};
 pub const INHERIT: i32 = 1;
 
 /// Maximum number of queues in a topic (SEC-8).
-const MAX_QUEUES: i32 = 65_536;
+pub const MAX_QUEUES: i32 = 65_536;
 /// Maximum length of a topic name in bytes. Retry and dead-letter topics use [`MAX_GROUP_TOPIC`] instead.
 const MAX_TOPIC: usize = 127;
 pub const MAX_GROUP_TOPIC: usize = 255;
@@ -106,6 +106,8 @@ pub struct Topics {
     by_change: OrdMap<i64, String>,
     /// The `reserve.time` of each topic that has one, in ms.
     reserve_times: OrdMap<TopicKey, i64>,
+    /// The [`TopicPolicy::arrived_at`] of each topic that has one.
+    arrivals: OrdMap<TopicKey, i64>,
     /// The number of topics that have a retention or are in a recovery period.
     retentions: usize,
     /// The number of times that an existing topic's retention has changed.
@@ -147,10 +149,11 @@ impl Topics {
     /// Returns the store time before which a topic's messages are not served, or `None` if the topic has no
     /// `reserve.time`.
     pub fn cutoff(&self, topic: TopicKey, now: Unix) -> Option<Unix> {
-        self.reserve_times.get(&topic).map(|ms| Unix(now.0.saturating_sub(*ms).max(0)))
+        let cutoff = self.reserve_times.get(&topic).map(|ms| Unix(now.0.saturating_sub(*ms).max(0)));
+        cutoff.map(|cutoff| if self.arrivals.get(&topic).is_some_and(|at| *at >= cutoff.0) { Unix(0) } else { cutoff })
     }
 
-    /// Returns whether the broker has taken part in a drain. It is constant in wasm, which removes the code for drains.
+    /// Returns whether the broker has taken part in a drain or a migration. It is constant in wasm, which removes their code.
     #[inline]
     pub fn has_drain_topic(&self) -> bool {
         cfg!(not(target_family = "wasm")) && self.has_drain_topic
@@ -236,6 +239,10 @@ impl Topics {
             None => self.reserve_times.remove(&key),
         };
         self.retentions += count_retention(&policy);
+        match policy.arrived_at {
+            0 => self.arrivals.remove(&key),
+            at => self.arrivals.insert(key, at),
+        };
         self.has_drain_topic |= config.name == DRAIN_TOPIC;
         self.by_change.insert(changed_version, config.name.clone());
         if let Some(old) = self.table.insert(config.name.clone(), Topic { config, key, policy, changed_version }) {

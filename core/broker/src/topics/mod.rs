@@ -1,6 +1,7 @@
 //! Creates, updates and deletes topics, for admin requests, automatic creation, replicas and the catalog alike.
 
 mod delete;
+mod history_queues;
 pub mod retention;
 
 use skylark_core::ordered::OrdMap;
@@ -118,6 +119,9 @@ impl<S: Store> Broker<S> {
 
     /// Creates or updates a topic and registers the change with the NameServers.
     pub(crate) fn set_topic(&mut self, now: Now, mut config: TopicConfig) {
+        if self.tables.topics.has_drain_topic() && !self.is_slave() {
+            self.guard_history_queues(&mut config);
+        }
         self.update_recovery(now, &mut config);
         let (name, is_new) = (config.name.clone(), self.tables.topics.get(&config.name).is_none());
         self.report_unreadable_queues(&config);

@@ -137,6 +137,7 @@ pub(crate) fn is_system_property(name: &str) -> bool {
             | properties::MULTI_QUEUE_OFFSET
             | properties::LITE_FIRST
             | properties::MOVED_FROM
+            | properties::MOVED_OFFSET
             | properties::SUBJECT
             | properties::LANE_ENTRY
     )

@@ -4,10 +4,12 @@
 //! up to the queue's prefetch limit, and keeps the remaining records until acks free enough space.
 
 use skylark_core::prelude::*;
+use skylark_core::record::properties::{MOVED_FROM, MOVED_OFFSET};
 use skylark_core::time::Now;
 
 use super::process_queue::{DeliveryState, PopOutcome, Unacked};
 use super::received::{Batch, Received};
+use crate::config::StartFrom;
 use crate::error::{ClientError, corrupt_message};
 use crate::message::{Message, MessageQueue};
 use crate::timers::Timer;
@@ -126,13 +128,22 @@ impl Client {
         let Some(group) = self.consumers.groups.get(&assigned.group) else { return Ok(()) };
         let Some(sub) = group.subs.get(&assigned.queue.topic) else { return Ok(()) };
         let must_queue = assigned.lock.is_some() || assigned.revoked_at.is_some();
+        // The history of a drained broker arrives in new queues, but is not new to a consumer that has read that broker.
+        let skips_history = assigned.skips_commits && !assigned.existed && sub.options.from == StartFrom::Last;
+        let is_old = |message: &Received| {
+            let is_source = |queue: &MessageQueue| message.property(MOVED_FROM) == Some(&queue.broker);
+            skips_history
+                && message.property(MOVED_OFFSET).is_some()
+                && sub.initial_queues.as_ref().is_some_and(|queues| queues.iter().any(is_source))
+        };
         let mut result = Ok(());
         while result.is_ok() && !records.is_empty() && window.bytes() < sub.bytes_per_queue() {
             let max_bytes = BATCH_BYTES.min(sub.bytes_per_queue() - window.bytes());
             let mut pulled = Batch::new(assigned.queue.clone(), records.len().min(max_bytes));
             result = pulled.add_records(&mut records, self.config.max_decompressed, max_bytes);
             let mut batches: Vec<(ConsumerId, Vec<Received>)> = Vec::new();
-            for message in pulled.into_messages().into_iter().filter(|message| sub.matches(message)) {
+            for message in pulled.into_messages().into_iter().filter(|message| sub.matches(message) && !is_old(message))
+            {
                 window.last_read = Some((message.offset as i64, message.stored));
                 let consumer = group.consumer_for(sub, &message).filter(|_| !must_queue);
                 let state = if consumer.is_some() { DeliveryState::Delivered } else { DeliveryState::Queued };

@@ -78,7 +78,7 @@ pub(super) struct TopicSubscription {
     /// A bit for each kind of warning that was given.
     warned: u8,
     /// The queues in the topic's first route after subscribing. A queue that appears later contains only messages newer
-    /// than the subscription, so it is read from its start.
+    /// than the subscription, or the history of a drained broker, so it is read from its start.
     pub(super) initial_queues: Option<VecSet<MessageQueue>>,
     progress: GroupProgress,
     pub(super) assigned: VecMap<MessageQueue, AssignId>,

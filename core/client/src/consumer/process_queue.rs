@@ -43,7 +43,7 @@ const FIRST_LEVEL: i32 = 3;
 pub(crate) struct ProcessQueue {
     pub(crate) group: GroupId,
     pub(crate) queue: MessageQueue,
-    /// Whether the queue existed when the consumer started.
+    /// Whether the queue existed when the consumer started, or the application has chosen a position in it since.
     pub(super) existed: bool,
     /// Whether the client neither fetches nor commits this queue's consumer offset, as in broadcast and pop mode.
     pub(crate) skips_commits: bool,

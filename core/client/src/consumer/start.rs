@@ -35,6 +35,7 @@ impl Client {
             return Err(ClientError::usage(description));
         };
         (assigned.window, assigned.seek_to, assigned.resume_at) = (None, Some(position), None);
+        assigned.existed = true;
         let (group, request_id) = (assigned.group, assigned.in_flight.take());
         if let Some(request_id) = request_id {
             self.connections.cancel(request_id);

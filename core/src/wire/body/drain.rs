@@ -51,6 +51,12 @@ crate::named_enum! {
         AdoptLite = "adoptLite",
         /// Stops being the home of the lite topics of `topic`.
         ReleaseLite = "releaseLite",
+        /// Gives `topic` an [`IncomingQueue`](super::transfer::IncomingQueue) for each queue of `broker` in `offsets`.
+        ExpectHistory = "expectHistory",
+        /// Moves the groups of `topic` to the end of the incoming queues of `broker`.
+        SkipHistory = "skipHistory",
+        /// Makes those queues readable.
+        AdoptHistory = "adoptHistory",
     }
 
     #[derive(Default)]
@@ -91,6 +97,8 @@ objects! {
 
     /// The response to `GET_DRAIN_STATUS`.
     DrainStatus {
+        /// Whether the broker stores history and migrated messages with their times.
+        accepts_transfers: bool = "acceptsTransfers",
         broker: String = "broker",
         cluster: String = "cluster",
         /// The brokers whose lite topics this one has adopted.
@@ -124,13 +132,14 @@ objects! {
     /// The body of `RUN_DRAIN_STEP`. Each action uses only some fields.
     DrainStep {
         action: DrainAction = "action",
-        /// The former home.
+        /// The former home, or the source of a history.
         broker: String = "broker",
         cursor: Option<u64> = "cursor",
         /// The lowest offset at which a new lite topic of `topic` may start.
         floor: u64 = "floor",
         lite_topics: Vec<LiteEnd> = "liteTopics",
         offsets: Vec<GroupPosition> = "offsets",
+        /// The time of a home, or the [`ARRIVED_AT`](super::transfer::ARRIVED_AT) of the messages to expect.
         since: i64 = "since",
         topic: String = "topic",
     }

@@ -37,6 +37,7 @@ pub mod settings;
 pub mod storage;
 pub mod tables;
 pub mod topics;
+pub mod transfer;
 
 use self::object::{codecs, encode_object, members, objects};
 use super::WireError;

@@ -11,6 +11,7 @@
 //!
 //! The member `replacedBrokers` merges the attribute [`REPLACED_BROKERS`] of the topic's brokers, in the same syntax.
 
+use super::transfer::is_transfer_attribute;
 use super::{QueueData, TopicRoute, try_push};
 use crate::prelude::*;
 use crate::wire::WireError;
@@ -59,6 +60,7 @@ const ABSENT_REMARK: &str = ". These brokers had the topic and are down: ";
 pub fn is_state_attribute(name: &str, value: &str) -> bool {
     [LITE_SINCE, REPLACED_BROKERS, super::storage::PREVIOUS_RETENTION].contains(&name)
         || name == KEYS_MOVING && value != PAUSED
+        || is_transfer_attribute(name)
 }
 
 /// Returns the brokers that share a topic's sharding keys, sorted by name, each with its number of write queues. The list

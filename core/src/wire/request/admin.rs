@@ -214,7 +214,7 @@ family! {
         /// Stores records of a draining broker, unless they are already stored (code 190038).
         ImportRecords = IMPORT_RECORDS {
             source: &'a str = "source",
-            /// The start time of the drain, or `None` if the records move with their lite topics.
+            /// The start time of the drain, or `None` for lite messages and history, which keep their store times.
             drain: Option<i64> = "drain",
             records: Body<'a> = "",
         },

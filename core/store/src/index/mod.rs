@@ -8,6 +8,8 @@
 //! Invariants:
 //! - The index is only a hint, and the log is the source of truth (STO-4). Callers must check each record that a lookup
 //!   returns.
+//! - An entry with `seconds` of 0 or more is as new as all earlier ones, to the second. A message that is older, because
+//!   it kept its store time in a transfer, has a negative value: see `encode_early`.
 //! - No file content causes a panic or an endless loop (SEC-14).
 
 pub mod keys;
@@ -33,6 +35,8 @@ const WRITE_BATCH: usize = 4 << 10;
 /// Maximum number of entries that one lookup visits in a file. This bounds the cost of a key that very many messages
 /// share.
 const MAX_CHAIN_LEN: usize = 1 << 18;
+/// The time by which a message may be older than an earlier one and still count as in order, in ms.
+const DISORDER_MS: i64 = 1000;
 /// Read size when scanning all entries, in bytes.
 const SCAN_BYTES: usize = ENTRY << 14;
 
@@ -99,7 +103,7 @@ const fn slot(slot: u32) -> u64 {
 pub struct IndexHeader {
     /// Store time of the first message. In an empty file, that of the last message in the previous file.
     pub start: Unix,
-    /// Store time of the last message.
+    /// The latest store time in this file and the earlier ones.
     pub end: Unix,
     /// Log position of the first message. In an empty file, that of the last message in the previous file.
     pub first: LogPos,
@@ -173,6 +177,15 @@ impl Entry {
             prev: u32::from_be_bytes([b[16], b[17], b[18], b[19]]),
         }
     }
+}
+
+/// Returns the `seconds` of a message that is out of order: its time in units of 2 s, counted down from -1.
+fn encode_early(stored: Unix) -> i32 {
+    !((stored.0 / 2000).clamp(0, i32::MAX.into()) as i32)
+}
+
+fn decode_early(seconds: i32) -> i64 {
+    i64::from(!seconds) * 2000
 }
 
 /// A key lookup.
@@ -307,13 +320,15 @@ impl<B: RandomAccess> IndexFile<B> {
             entries.clear();
             for (key, prev) in keys.iter().zip(prev) {
                 let seconds = match key.stored.0.saturating_sub(header.start.0) / 1000 {
+                    _ if key.stored.0 < header.end.0.saturating_sub(DISORDER_MS) => encode_early(key.stored),
                     _ if header.start.0 <= 0 => 0,
                     diff => diff.clamp(0, i64::from(i32::MAX)) as i32,
                 };
                 // An entry's `seconds` is relative to the file's start time, which the first entry sets here. As in the
                 // Java broker, the first entry's own `seconds` is relative to the previous file's end time instead.
+                header.end = header.end.max(key.stored);
                 if header.count == 1 && entries.is_empty() {
-                    (header.start, header.first) = (key.stored, key.at);
+                    (header.start, header.first) = (if seconds < 0 { header.end } else { key.stored }, key.at);
                 }
                 Entry { hash: key.hash, at: key.at.0, seconds, prev: *prev }.encode(&mut entries);
             }
@@ -321,7 +336,7 @@ impl<B: RandomAccess> IndexFile<B> {
             crc.update(&entries);
             header.count += keys.len() as u32;
         }
-        (header.end, header.last) = (last.stored, last.at);
+        header.last = last.at;
         self.bytes.write(0, &header.encode())?;
         self.header = header;
         self.verified.crc = crc.finalize();
@@ -329,10 +344,10 @@ impl<B: RandomAccess> IndexFile<B> {
     }
 
     /// Appends the positions of the messages whose key hash matches `query` to `found`, newest first. Times have
-    /// one-second precision, so messages up to a second outside the requested range may be included.
+    /// one-second precision, so messages up to two seconds outside the requested range may be included.
     pub fn find(&self, query: &IndexQuery, found: &mut Vec<LogPos>) -> Result<SearchEnd, B::Error> {
         let IndexHeader { start, end, first, last, count, .. } = self.header;
-        if count > 1 && start <= query.end && end >= query.start {
+        if count > 1 && end >= query.start {
             let slot_index = query.hash % self.layout.slots;
             let mut word = [0; SLOT];
             self.bytes.read(slot(slot_index), &mut word)?;
@@ -345,19 +360,25 @@ impl<B: RandomAccess> IndexFile<B> {
                 self.bytes.read(self.layout.entry_offset(number), &mut bytes)?;
                 let entry = Entry::decode(&bytes);
                 let (at, seconds) = (LogPos(entry.at), entry.seconds);
-                let invalid = entry.prev >= number || seconds < 0 || at < first || at > last;
+                let invalid = entry.prev >= number || at < first || at > last;
                 if invalid || entry.hash % self.layout.slots != slot_index {
                     return Ok(SearchEnd::Corrupt);
                 }
                 // `seconds` is normally relative to this index file's start time. In the first entry, it is relative to
                 // the previous file's end time instead. Ignore it there, because the first entry's time is the start
                 // time itself.
-                let stored = start.0.saturating_add(if number == 1 { 0 } else { i64::from(seconds) * 1000 });
-                if stored.saturating_add(999) < query.start.0 {
+                let stored = match seconds {
+                    ..0 => decode_early(seconds),
+                    _ => start.0.saturating_add(if number == 1 { 0 } else { i64::from(seconds) * 1000 }),
+                };
+                // The entry's precision and the tolerated disorder each add a second.
+                let is_too_old = stored.saturating_add(999 + DISORDER_MS) < query.start.0;
+                if is_too_old && seconds >= 0 {
                     break;
                 }
+                let is_in_range = !is_too_old && stored.saturating_sub(DISORDER_MS) <= query.end.0;
                 // Return a message only once, even if it has the same key twice.
-                if entry.hash == query.hash && stored <= query.end.0 && found.last() != Some(&at) {
+                if entry.hash == query.hash && is_in_range && found.last() != Some(&at) {
                     found.push(at);
                     if found.len() >= query.max {
                         return Ok(SearchEnd::Done);
@@ -366,7 +387,11 @@ impl<B: RandomAccess> IndexFile<B> {
                 number = entry.prev;
             }
         }
-        Ok(if count > 1 && start < query.start { SearchEnd::Done } else { SearchEnd::Continue })
+        Ok(if count > 1 && start.0.saturating_add(DISORDER_MS) < query.start.0 {
+            SearchEnd::Done
+        } else {
+            SearchEnd::Continue
+        })
     }
 
     /// Returns how many entries in this file belong to the last indexed message. A message has one entry per key.
@@ -422,7 +447,7 @@ impl<B: RandomAccess> IndexFile<B> {
             for bytes in chunk.as_chunks::<ENTRY>().0 {
                 let entry = Entry::decode(bytes);
                 let newest = &mut slots[(entry.hash % self.layout.slots) as usize];
-                if entry.prev != u32::from_be_bytes(*newest) || entry.at < last || entry.seconds < 0 {
+                if entry.prev != u32::from_be_bytes(*newest) || entry.at < last {
                     return Ok(None);
                 }
                 used += u32::from(entry.prev == 0);

@@ -440,6 +440,7 @@ mod tests {
             "maxUserLanes",
             "maxSubjectLanes",
             "laneExpirationDays",
+            "readRetiredStore",
             "maxEdges",
             "maxSubjectEdges",
             "edgeBehindMs",

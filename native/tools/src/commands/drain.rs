@@ -9,6 +9,7 @@ use skylark_admin::CommandError::{Refused, Usage};
 use skylark_admin::operator::{self, DrainHost, DrainReport, READER_GRACE_MS, TopicHistory};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::drain::{DrainState, Obligation, ObligationKind as Kind};
+use skylark_core::wire::body::transfer::PAUSED_REMARK;
 use skylark_core::wire::codes::Code;
 
 use super::retire::parse_name;
@@ -41,7 +42,7 @@ pub struct Drain {
     #[arg(long, conflicts_with_all = ["dry_run", "move_unread"])]
     undo: bool,
     /// Move the unread messages of topics without a consumer group instead of waiting for a reader. They are stored after
-    /// newer messages.
+    /// newer messages, unless the topic has a retention.
     #[arg(long)]
     move_unread: bool,
     /// Exit with code 1 if the drain is unfinished after this long, such as 10m.
@@ -65,13 +66,7 @@ impl Drain {
             if !self.scope.json {
                 self.print_plan(&report);
             }
-            warn_history(broker, &report.history);
             print_notes(cluster.take_notes());
-            if report.state != DrainState::Active && !report.history.is_empty() {
-                print_notes(vec![
-                    "note: these counts include any messages that --move-unread has already moved".into(),
-                ]);
-            }
             if report.state == DrainState::Active {
                 self.confirmation.ask(&format!("This empties {broker} and retires it permanently."), broker)?;
             }
@@ -82,13 +77,17 @@ impl Drain {
             report.state = if self.undo { DrainState::Active } else { DrainState::Retired };
         }
         let placements = report.new_placements.iter().map(|(topic, to)| json!({ "topic": topic, "broker": to }));
+        let moved =
+            report.history.iter().map(|(to, it)| json!({ "topic": it.topic, "messages": it.messages, "broker": to }));
         let json = json!({
             "broker": broker,
             "dryRun": self.confirmation.dry_run,
             "state": report.state.name(),
             "newPlacements": placements.collect::<Value>(),
             "remaining": obligations_json(&report.obligations),
-            "history": history_json(&report.history),
+            // The histories that stay behind, which scripts check.
+            "history": [],
+            "movedHistory": moved.collect::<Value>(),
         });
         self.scope.report(&self.scope.discover(&[], None).await?, json, || {
             print_sentence(&match report.state {
@@ -96,15 +95,15 @@ impl Drain {
                 DrainState::Retired => format!("Drained and retired {broker}. Stop its processes, except a `skylark up` whose NameServer is still in use."),
                 _ => format!("{broker} is active."),
             });
-            if !self.confirmation.dry_run {
-                print_lost_history(broker, &report.history);
-            }
         })
     }
 
     fn print_plan(&self, report: &DrainReport) {
         for (topic, target) in &report.new_placements {
             print_sentence(&format!("Topic {topic} goes to {target}."));
+        }
+        for (target, TopicHistory { topic, messages }) in &report.history {
+            print_sentence(&format!("The history of {topic} ({}) goes to {target}.", pluralize(*messages, "message")));
         }
         if !report.obligations.is_empty() {
             obligations_table(&report.obligations, |kind| self.action(kind)).print();
@@ -142,6 +141,11 @@ impl Drain {
                 }
                 Err(error @ (Usage(_) | Refused(Code::NO_PERMISSION | Code::INVALID_PARAMETER, _))) => {
                     return Err(error);
+                }
+                Err(error) if error.to_string().contains(PAUSED_REMARK) => {
+                    failing_since = None;
+                    progress.pause(&error.to_string());
+                    self.suspend(progress).await;
                 }
                 Err(error) if failing_since.get_or_insert_with(Instant::now).elapsed() > RETRY_PERIOD => {
                     return Err(error);
@@ -205,37 +209,17 @@ pub(super) fn obligations_json(obligations: &[Obligation]) -> Value {
     obligations.iter().map(row).collect()
 }
 
-/// Names the histories that the removal of a broker takes out of the cluster, while they can still be saved.
-pub(super) fn warn_history(broker: &str, history: &[TopicHistory]) {
-    if history.is_empty() {
-        return;
-    }
-    let topics: Vec<_> =
-        history.iter().map(|it| format!("{} ({})", it.topic, pluralize(it.messages, "message"))).collect();
-    print_notes(vec![format!(
-        "warning: consumed messages do not move, so these topics lose their history on {broker} despite their retention: {}. \
-         Save it first with `skylark consume TOPIC --from earliest --idle 10s --json`, or keep the broker for as long as you \
-         need the history, after `skylark topic update TOPIC --perm r --broker {broker}`",
-        topics.join(", ")
-    )]);
-}
-
-pub(super) fn print_lost_history(broker: &str, history: &[TopicHistory]) {
-    if !history.is_empty() {
-        let topics = history.iter().map(|it| &*it.topic).collect::<Vec<_>>().join(", ");
-        print_sentence(&format!(
-            "Any consumed messages of {topics} did not move, and clients can no longer read them. If you need them, keep the store of {broker} and its earlier backups."
-        ));
-    }
-}
-
-pub(super) fn history_json(history: &[TopicHistory]) -> Value {
-    history.iter().map(|it| json!({ "topic": it.topic, "messages": it.messages })).collect()
-}
-
 /// Prints progress on stderr, at a limited rate.
 #[derive(Default)]
 pub(super) struct Progress(RefCell<Option<(Instant, String)>>);
+
+impl Progress {
+    /// Shows the cause of a pause, even directly after another line.
+    fn pause(&self, cause: &str) {
+        self.0.borrow_mut().take_if(|(_, text)| text != cause);
+        self.report(cause);
+    }
+}
 
 impl DrainHost for Progress {
     fn now(&self) -> Unix {

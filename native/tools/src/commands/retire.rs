@@ -1,12 +1,12 @@
 //! `skylark retire`: declares that a broker will not return, and abandons its messages.
 
 use clap::Args;
-use serde_json::json;
-use skylark_admin::operator::Retirement;
+use serde_json::{Value, json};
+use skylark_admin::operator::{Retirement, TopicHistory};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::placement::{MAX_REPLACED_NAME, parse_replaced};
 
-use super::drain::{Progress, history_json, obligations_json, obligations_table, print_lost_history, warn_history};
+use super::drain::{Progress, obligations_json, obligations_table};
 use super::scope::{Scope, print_notes, print_sentence};
 use crate::args::time::now_ms;
 use crate::terminal::confirm::Confirmation;
@@ -138,4 +138,31 @@ fn describe(plan: &Retirement, offline: &[&str]) -> String {
         sentences.push("If a topic was only on this broker, create it afterward and repeat the command.".into());
     }
     sentences.join(" ")
+}
+
+/// Names the histories that a retirement takes out of the cluster, while they can still be saved.
+fn warn_history(broker: &str, history: &[TopicHistory]) {
+    if history.is_empty() {
+        return;
+    }
+    let topics: Vec<_> =
+        history.iter().map(|it| format!("{} ({})", it.topic, pluralize(it.messages, "message"))).collect();
+    print_notes(vec![format!(
+        "warning: these topics lose the history that has not moved from {broker}, despite their retention: {}. To move it, run \
+         `skylark drain {broker}` instead",
+        topics.join(", ")
+    )]);
+}
+
+fn print_lost_history(broker: &str, history: &[TopicHistory]) {
+    if !history.is_empty() {
+        let topics = history.iter().map(|it| &*it.topic).collect::<Vec<_>>().join(", ");
+        print_sentence(&format!(
+            "Clients can no longer read the history of {topics} on {broker}. To read it, start `skylark up --read-retired-store true` on that store."
+        ));
+    }
+}
+
+fn history_json(history: &[TopicHistory]) -> Value {
+    history.iter().map(|it| json!({ "topic": it.topic, "messages": it.messages })).collect()
 }

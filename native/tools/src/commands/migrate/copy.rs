@@ -5,9 +5,13 @@
 
 use std::time::{Duration, Instant};
 
+use skylark_admin::CommandError::Refused;
 use skylark_bridge::{BridgeConfig, LaneSummary, MAX_LANES, Mapping};
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::wire::body::bridge::{BridgeState, MAX_TOPICS};
+use skylark_core::wire::body::drain::DrainStatus;
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::request::{Admin, Body, Request};
 
 use super::inventory::{Connection, PROGRESS_INTERVAL, QueueId, count};
 use super::pending::Moved;
@@ -32,6 +36,7 @@ pub(super) async fn run(migration: &Migration, plan: &Plan, moved: &Moved, repor
     let mut disk_limit = Box::pin(disk_watch::wait_for_limit(&destination.masters, async |master, request| {
         destination.cluster.request(&master.broker, request).await
     }));
+    let keeps_times = can_keep_times(migration, report).await?;
     while !rest.is_empty() {
         let mut queues = 0;
         let fitting = rest.iter().take(MAX_TOPICS / 2).take_while(|topic| {
@@ -40,7 +45,7 @@ pub(super) async fn run(migration: &Migration, plan: &Plan, moved: &Moved, repor
         });
         let batch;
         (batch, rest) = rest.split_at(fitting.count().max(1));
-        let bridge = start_bridge(migration, batch, moved)?;
+        let bridge = start_bridge(migration, batch, moved, keeps_times)?;
         let result = tokio::select! {
             result = wait_for_copies(&bridge, batch, (total(rest), total(&plan.topics))) => result,
             cause = &mut disk_limit => Err(CommandError::Failed(format!("stopped copying: {cause}, then repeat the command"))),
@@ -59,16 +64,41 @@ pub(super) async fn run(migration: &Migration, plan: &Plan, moved: &Moved, repor
     Ok(lanes)
 }
 
+/// Returns whether every destination broker lets this user keep the born and store times, and warns if not.
+async fn can_keep_times(Migration { destination, .. }: &Migration, report: &mut Report<'_>) -> Result<bool> {
+    let status = Request::Admin(Admin::DrainStatus { query: Body(&[]) });
+    // The times need the same permission as an import, and an empty import stores nothing.
+    let import = Request::Admin(Admin::ImportRecords { source: "migrate", drain: None, records: Body(&[]) });
+    for (name, master) in &destination.masters {
+        let (cluster, broker) = (&destination.cluster, &master.broker);
+        let remedy = if let Err(Refused(Code::NO_PERMISSION, _)) = cluster.request(broker, &import).await {
+            "use a super user"
+        } else {
+            match cluster.find(broker, &status, &[Code::REQUEST_CODE_NOT_SUPPORTED, Code::NO_PERMISSION]).await? {
+                Some(response) if DrainStatus::decode(&response.body).is_ok_and(|it| it.accepts_transfers) => continue,
+                _ => "upgrade it, and use a super user",
+            }
+        };
+        report.warn(format!(
+            "the copies get new store times and inexact born times, because broker {name} does not let this command set them; {remedy}"
+        ));
+        return Ok(false);
+    }
+    Ok(true)
+}
+
 fn start_bridge(
     Migration { name, source, destination, .. }: &Migration,
     topics: &[TopicPlan],
     moved: &Moved,
+    keeps_times: bool,
 ) -> Result<RunningBridge> {
     let (local, remote) = (&destination.connection, &source.connection);
     let config = BridgeConfig {
         inbound: topics.iter().map(|topic| Ok(Mapping::parse(&topic.name)?)).collect::<Result<_>>()?,
         standalone: true,
         drain: true,
+        keeps_times,
         excluded: moved.delayed.clone(),
         ..BridgeConfig::new(name, local.endpoint.clone(), remote.endpoint.clone())
     };
@@ -96,11 +126,14 @@ async fn wait_for_copies(bridge: &RunningBridge, topics: &[TopicPlan], (later, t
         }
         if remaining < least_remaining {
             (least_remaining, advanced_at) = (remaining, Instant::now());
-        } else if let Some((topic, cause)) = blocked.filter(|_| advanced_at.elapsed() > STALL_TIMEOUT) {
+        } else if let Some((topic, cause)) = blocked.as_ref().filter(|_| advanced_at.elapsed() > STALL_TIMEOUT) {
             return Err(CommandError::Failed(format!("cannot copy topic {topic}: {cause}; then repeat the command")));
         }
         if printed_at.elapsed() >= PROGRESS_INTERVAL {
             eprint_line!("Copied {} of {}.", total - remaining, pluralize(total, "message"));
+            if let Some((topic, cause)) = blocked.filter(|_| advanced_at < printed_at) {
+                eprint_line!("Waiting for topic {topic}: {cause}.");
+            }
             printed_at = Instant::now();
         }
     }
