@@ -13,6 +13,7 @@ use super::replication::RaftGroup;
 use super::survey::{Broker, Details, Namesrv, ReplicaSet, Survey, WRITE, all_brokers, all_topics};
 use super::{Health, Problem, abbreviate, bridges};
 use crate::pluralize;
+use crate::settings_file::apache_keys::STORE_PLUGIN;
 
 /// The share of its space above which a broker's history causes a warning. The alert `SkylarkHistoryFilling` has the same.
 const HISTORY_WARNING_PERCENT: u64 = 70;
@@ -199,6 +200,13 @@ pub(super) fn check_broker(set: &ReplicaSet, broker: &Broker, problems: &mut Vec
     }
     if broker.is_master() {
         problems.extend(history_warnings(&server, address, details));
+    }
+    let (key, effect, remedy) = STORE_PLUGIN;
+    if details.version().is_some_and(|version| version.starts_with("Skylark"))
+        && details.settings.get(key).is_some_and(|plugin| !plugin.is_empty())
+    {
+        let message = format!("{server} {effect} ({key})");
+        problems.push(Problem::degraded("store-plugin", address, message, remedy).into_warning());
     }
     problems.extend(details.losses.iter().map(|loss| lost(&server, address, loss)));
 }

@@ -59,6 +59,14 @@ fn corrupt_kept_messages_are_not_blamed_on_the_log() {
 }
 
 #[test]
+fn a_store_plugin_is_reported_only_where_it_is_not_loaded() {
+    let with = |values| problems(vec![broker(0, values, json!(null))]);
+    assert_eq!(with("brokerVersionDesc=Skylark messageStorePlugIn=Tiered"), (Health::Healthy, vec!["store-plugin"]));
+    assert_eq!(with("brokerVersionDesc=Skylark messageStorePlugIn="), (Health::Healthy, vec![]));
+    assert_eq!(with("brokerVersionDesc=V5_3_3 messageStorePlugIn=Tiered"), (Health::Healthy, vec![]));
+}
+
+#[test]
 fn slave_that_does_not_replicate_is_reported() {
     let settings = "brokerRole=SYNC_MASTER inSyncReplicas=2 haMaxGapNotInSync=1024 commitLogMaxOffset=2000";
     let master = broker(0, settings, json!({ "haConnectionInfo": [] }));

@@ -40,5 +40,12 @@ pub const REJECTED: &[(&str, &str, &str)] = &[
 const NO_CONTROLLER: &str = "Apache RocketMQ's failover controller, which Skylark does not support; for automatic failover, \
     remove this setting and run a Raft group (enableDLegerCommitLog, dLegerPeers and dLegerSelfId; see docs/operate/clusters.md)";
 
+/// The setting that names Apache RocketMQ's store plug-ins, the effect of ignoring it, and the remedy.
+pub const STORE_PLUGIN: (&str, &str, &str) = (
+    "messageStorePlugIn",
+    "cannot serve the messages that exist only in Apache RocketMQ's tiered storage or another store plug-in",
+    "if you need them, start Apache's broker again and copy them to a new cluster with `skylark migrate`; otherwise, remove the setting",
+);
+
 /// Older key names and their current equivalents.
 pub const RENAMED: &[(&str, &str)] = &[("mapedFileSizeCommitLog", "mappedFileSizeCommitLog"), ("useTLS", "tls.enable")];

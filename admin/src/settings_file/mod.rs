@@ -96,6 +96,10 @@ pub fn parse<T: FileSchema>(text: &str, file: &str) -> ParsedFile {
                     "{location}: {key} overrides a different value on line {line}; remove one of the two lines"
                 ));
             }
+            let (plugin_key, effect, remedy) = apache_keys::STORE_PLUGIN;
+            if property.key == plugin_key && !property.value.is_empty() {
+                parsed.warnings.push(format!("{location}: {plugin_key} is set, but Skylark {effect}; {remedy}"));
+            }
             parsed.settings.push(property);
             continue;
         }

@@ -192,6 +192,9 @@ pub struct BrokerConfig {
     pub peers: String,
     /// Store directory, used by the driver. Apache RocketMQ setting: `storePathRootDir`. Default: `./data`.
     pub store_dir: String,
+    /// The plug-in with which Apache's broker ran the store. It only causes warnings. Apache RocketMQ setting:
+    /// `messageStorePlugIn`. Default: empty.
+    pub store_plugin: String,
     /// Log segment size in bytes. If `None`, the existing store's size or the driver's default applies. Apache:
     /// `mappedFileSizeCommitLog`.
     pub segment_size: Option<u64>,
@@ -383,6 +386,7 @@ impl Default for BrokerConfig {
             raft: RaftConfig::default(),
             peers: String::new(),
             store_dir: "./data".into(),
+            store_plugin: String::new(),
             segment_size: None,
             flush: FlushMode::Async,
             auto_create_topic: true,

@@ -55,6 +55,7 @@ crate::settings_with_tls! {
 
     "storePathRootDir" "dir" fixed store_dir = path(), "Store directory; created if it does not exist.";
     "mappedFileSizeCommitLog" "segment-size" fixed segment_size = segment() as format_optional, "Log segment size, fixed when the store is created: a multiple of 64K up to 2G. A new store uses 1G by default, or about an eighth of maxLogBytes if that is less.";
+    "messageStorePlugIn" "" fixed store_plugin = class_names(), "Store plug-in of the Apache RocketMQ broker that wrote the store, such as tiered storage. Skylark loads no plug-in, and warns while this is set.";
     "flushDiskType" "flush" fixed flush = flush() as format_flush, "Flush mode: ASYNC_FLUSH acknowledges a send after the write; SYNC_FLUSH acknowledges it after the flush, so that it survives a power failure.";
     "flushIntervalCommitLog" "" live flush_interval = number(10..=60 * SECONDS), "Interval between flushes with ASYNC_FLUSH, in ms.";
     "syncFlushTimeout" "" live sync_flush_timeout = number(100..=HOURS), "Time that a send waits for its flush before it returns FLUSH_DISK_TIMEOUT, in ms.";
@@ -172,6 +173,10 @@ fn format_hosts(hosts: Vec<HostPattern>) -> String {
 }
 
 /// Keeps the list as written. The native host parses its entries, because only that host knows the default ports.
+fn class_names(text: &str) -> Result<String, String> {
+    (!text.contains(char::is_control)).then(|| text.into()).ok_or_else(|| "Java class names, separated by `,`".into())
+}
+
 fn peer_list(text: &str) -> Result<String, String> {
     let is_valid = text.chars().all(|character| character.is_whitespace() || !character.is_control());
     is_valid.then(|| text.into()).ok_or_else(|| "a list of hosts, such as 10.0.0.1,10.0.0.2,10.0.0.3".into())
