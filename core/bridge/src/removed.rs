@@ -28,11 +28,21 @@ pub struct Scan {
     pub fault: Option<Fault>,
     pub ticket: Option<Ticket>,
     queue_id: i32,
-    /// The maximum offset of the current queue, once it is known to be positive.
-    end: Option<i64>,
+    step: Step,
     /// The queue count that includes the last used queue.
     used_queues: i32,
     messages: i64,
+}
+
+/// The next request about the current queue.
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    End,
+    /// The queue has this positive maximum offset.
+    Start(i64),
+    /// The offsets span this many messages. Apache RocketMQ 4 does not raise the minimum of a queue whose messages have
+    /// all expired, but reports the store time -1.
+    FirstStoreTime(i64),
 }
 
 impl Scan {
@@ -44,7 +54,7 @@ impl Scan {
             fault: None,
             ticket: None,
             queue_id: read_queues,
-            end: None,
+            step: Step::End,
             used_queues: read_queues,
             messages: 0,
         }
@@ -58,32 +68,39 @@ impl Scan {
         self.due_at = Some(now.mono.plus_ms(RETRY_MS));
         let Some(address) = cluster.routes.master(&self.broker).cloned() else { return };
         let queue = QueueRef { topic: &names.source_queue, queue_id: self.queue_id };
-        let request = if self.end.is_some() { Request::MinOffset(queue) } else { Request::MaxOffset(queue) };
+        let request = match self.step {
+            Step::End => Request::MaxOffset(queue),
+            Step::Start(_) => Request::MinOffset(queue),
+            Step::FirstStoreTime(_) => Request::EarliestStoreTime(queue),
+        };
         self.ticket = Some(cluster.send(now, &address, &request, owner));
     }
 
     pub fn on_response(&mut self, names: &Names, response: &Response<'_>) {
         let source = format!("topic '{}' on {} broker '{}'", names.source_queue, names.side, self.broker);
-        // A Skylark broker refuses the first queue that it has never stored.
-        if response.code != Code::INVALID_PARAMETER {
-            let Some(offset) = response.offset().ok().filter(|_| response.is_success()) else {
+        let next = self.queue_id.saturating_add(1);
+        match (self.step, response.offset().ok().filter(|_| response.is_success())) {
+            // A Skylark broker refuses this request for a removed queue, and its minimum is exact.
+            (Step::FirstStoreTime(count), _) => {
+                if !response.is_success() || response.timestamp().ok() != Some(-1) {
+                    self.messages = self.messages.saturating_add(count);
+                }
+                (self.step, self.queue_id, self.used_queues) = (Step::End, next, next);
+            }
+            (Step::Start(end), Some(start)) => self.step = Step::FirstStoreTime(end - start.clamp(0, end)),
+            (Step::End, Some(end @ 1..)) => self.step = Step::Start(end),
+            (Step::End, Some(_)) => self.queue_id = next,
+            // A Skylark broker refuses the first queue that it has never stored.
+            (_, None) if response.code == Code::INVALID_PARAMETER => self.queue_id = i32::MAX,
+            (_, None) => {
                 let request = format!("cannot check the removed queues of {source}");
                 self.fault = Some(Fault::refused(&request, response, "the bridge needs Sub on the topic"));
                 return;
-            };
-            let next = self.queue_id.saturating_add(1);
-            match self.end.take() {
-                None if offset > 0 => self.end = Some(offset),
-                None => self.queue_id = next,
-                Some(end) => {
-                    self.messages = self.messages.saturating_add(end - offset.clamp(0, end));
-                    (self.queue_id, self.used_queues) = (next, next);
-                }
             }
-            if self.queue_id < self.used_queues.saturating_add(MAX_UNUSED) {
-                self.due_at = Some(Instant(0));
-                return;
-            }
+        }
+        if self.queue_id < self.used_queues.saturating_add(MAX_UNUSED) {
+            self.due_at = Some(Instant(0));
+            return;
         }
         let (messages, count) = (self.messages, self.used_queues);
         let fault = (messages > 0).then(|| {

@@ -28,6 +28,8 @@ pub struct Apache {
     /// The sends that are waiting to be stored, with their connections and deadlines.
     held: Vec<(Instant, ConnId, Vec<u8>)>,
     pub max_batch_bytes: Option<usize>,
+    /// A queue whose messages count as expired although its minimum offset is unchanged, as in version 4.
+    pub expired_queue: Option<i32>,
 }
 
 /// The mock's treatment of a request.
@@ -56,6 +58,9 @@ impl Apache {
                 }
                 Request::Send(send) if send.batch && self.max_batch_bytes.is_some_and(|max| send.body.len() > max) => {
                     return refuse(Code::SYSTEM_ERROR, "java.lang.RuntimeException: message body size exceeded");
+                }
+                Request::EarliestStoreTime(queue) if self.expired_queue == Some(queue.queue_id) => {
+                    return Verdict::Respond(encode_reply::<NoSlice>(&call, &Reply::Timestamp(-1)));
                 }
                 Request::Pull(PullMessage { max, .. }) => *max = (*max).min(32),
                 _ => {}

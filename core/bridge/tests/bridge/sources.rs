@@ -87,6 +87,18 @@ fn a_drain_waits_for_the_messages_in_removed_queues() {
 }
 
 #[test]
+fn a_drain_ignores_a_removed_queue_whose_messages_have_expired() {
+    let (mut h, source, _, config) = one_way(false);
+    h.set_topic(source.broker, "T", 4, 6);
+    h.produce_sized(source.broker, ("T", 3), 0..3, 0);
+    h.set_topic(source.broker, "T", 1, 6);
+    h.apache.entry(source.broker).or_default().expired_queue = Some(3);
+    h.start(BridgeConfig { standalone: true, drain: true, ..config });
+    h.sync(5_000);
+    assert_eq!(h.status(0).copied, 0);
+}
+
+#[test]
 fn a_broker_that_returns_without_the_topic_is_forgotten() {
     let (mut h, source, _, config) = one_way(false);
     let second = drain_two_brokers(&mut h, source, &config);
