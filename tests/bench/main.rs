@@ -14,6 +14,7 @@ mod catalog;
 mod catch_up;
 mod cold;
 mod connections;
+mod cutover;
 mod dedup;
 mod delivery;
 mod dledger;
@@ -92,8 +93,8 @@ struct Args {
     /// Duration of the steady benchmark, which runs only once.
     #[arg(long, default_value_t = 600, value_name = "SECONDS")]
     steady: u32,
-    /// A second `skylark` binary to compare with in the send, connections, sync, routes, grpc, http, fan-out, cold
-    /// and kept benchmarks.
+    /// A second `skylark` binary to compare with in the send, connections, sync, routes, grpc, http, fan-out, cold,
+    /// cutover and kept benchmarks.
     #[arg(long, value_name = "PROGRAM")]
     baseline: Option<PathBuf>,
     /// Also measure Redis, NATS, Centrifugo and Apache RocketMQ, if they are installed.
@@ -104,7 +105,8 @@ struct Args {
     only: Option<String>,
     /// Benchmarks to run: send, connections, sync, routes, pull, append, start, restart, browser, raft, catch-up,
     /// lite, inboxes, bridge, fleet, grpc, dedup, front-door, delivery, fan-out, bystander, steady, catalog, jobs, http,
-    /// cold, kept, kept-start, kept-rooms, kept-keys, and copies, which measures the cost of replication (default: all).
+    /// cutover, cold, kept, kept-start, kept-rooms, kept-keys, and copies, which measures the cost of replication
+    /// (default: all).
     names: Vec<String>,
     /// Run as the null server (used internally).
     #[arg(long, hide = true)]
@@ -185,13 +187,14 @@ const TARGETS: &[Target] = &[
 const NAMES: [&str; 6] = ["pull", "append", "start", "restart", "browser", "copies"];
 
 type Contenders = fn(&Args) -> Vec<table::Contender<'_>>;
-const COMPARISONS: [(&str, Contenders); 12] = [
+const COMPARISONS: [(&str, Contenders); 13] = [
     ("http", http::contenders),
     ("jobs", jobs::contenders),
     ("delivery", delivery::delivery),
     ("fan-out", fan_out::contenders),
     ("fleet", fleet::contenders),
     ("bystander", bystander::contenders),
+    ("cutover", cutover::contenders),
     ("cold", cold::contenders),
     ("kept", kept::sends),
     ("kept-start", kept::startup),
@@ -291,7 +294,11 @@ fn main() -> ExitCode {
             name,
             contenders(&args),
             &only,
-            if matches!(name, "steady" | "kept-start" | "kept-rooms" | "kept-keys") { 1 } else { args.rounds },
+            if matches!(name, "steady" | "kept-start" | "kept-rooms" | "kept-keys" | "cutover") {
+                1
+            } else {
+                args.rounds
+            },
         );
     }
     let comparisons = throughput::Comparisons { baseline: args.baseline, peers: args.peers };

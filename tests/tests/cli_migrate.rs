@@ -88,7 +88,8 @@ fn cutover_translates_offsets_and_a_rerun_neither_rewinds_nor_skips() {
     send(&new[0].broker, "orders", 0, "", 1);
     send(&old[0].broker, "orders", 0, "", 2);
     old[0].connect().commit("billing", "orders", 0, 5);
-    let report = migration.run("--cutover");
+    migration.assert_refused("--cutover --dry-run", &["would receive 2 consumed messages of orders again"]);
+    let report = migration.run("--cutover --allow existing");
     assert_eq!((&report["copied"], &report["offsets"][0]["repeated"]), (&json!(2), &json!(2)));
     assert_eq!((offset(), new[0].connect().group_offset("billing", "orders", 0)), (Some(170), Some(3)));
 
@@ -148,6 +149,7 @@ fn failed_checks_and_missing_copies_fail_the_command() {
             );
             assert_eq!(report["topics"][0]["destination"], 200);
         }
+        migration.assert_refused("-t orders --dry-run --allow size", &["lacks 1 message of topic orders"]);
     });
 }
 
@@ -359,7 +361,8 @@ fn lite_topics_and_their_offsets_survive_two_migrations() {
             send(&old.broker, "inbox", 0, &format!("__LITE_TOPIC\u{1}{name}\u{2}"), 5);
             old.connect().commit("workers", &format!("%LMQ%$inbox${name}"), 0, offset);
         }
-        migration.run("--cutover --name first");
+        let predicted = migration.run("--cutover --dry-run --name first");
+        assert_eq!(migration.run("--cutover --name first")["offsets"], predicted["offsets"]);
         migration.assert_refused("", &["--name first"]);
 
         let cluster = Cluster::builder().start();
@@ -442,7 +445,7 @@ fn each_cluster_has_its_own_users_and_certificates() {
     assert_eq!(migration.run(&format!("--cutover {new_flags} {}", old_flags.replace(" --", " --from-")))["copied"], 1);
 }
 
-fn with_servers(test: impl FnOnce(&Migration<'_>, &Server, &Server)) {
+pub fn with_servers(test: impl FnOnce(&Migration<'_>, &Server, &Server)) {
     let dirs = [TempDir::new(), TempDir::new()];
     let [old, new] = dirs.each_ref().map(|dir| Server::start(dir, &Options::default()));
     test(&Migration { from: &old.namesrv, to: &new.namesrv }, &old, &new);
@@ -463,7 +466,7 @@ pub fn start_brokers_with(cluster: &Cluster, names: [&str; 2], settings: &str) -
 }
 
 #[track_caller]
-fn send(broker: &str, topic: &str, queue: i32, properties: &str, count: u32) {
+pub fn send(broker: &str, topic: &str, queue: i32, properties: &str, count: u32) {
     let mut conn = Connection::connect(broker).expect("connect");
     for number in 0..count {
         conn.start_send_with(topic, queue, properties, &number.to_be_bytes()).expect("send");

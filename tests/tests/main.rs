@@ -48,6 +48,7 @@ mod malformed;
 mod many_queues;
 mod memory;
 mod message_states;
+mod migrate_cutover;
 mod migrate_interop;
 mod migrate_times;
 mod mqadmin;

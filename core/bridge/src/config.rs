@@ -11,6 +11,8 @@ use skylark_core::wire::light::{self, LiteTopic, MAX_LITE_NAME};
 use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, BROKER_ONLY, is_name_char};
 use skylark_core::wire::sign::Credentials;
 
+use crate::event::SourceQueue;
+
 /// The default for [`BridgeConfig::window_bytes`].
 pub const DEFAULT_WINDOW_BYTES: usize = 32 << 20;
 /// The smallest valid [`BridgeConfig::window_bytes`].
@@ -52,6 +54,8 @@ pub struct BridgeConfig {
     pub keeps_times: bool,
     /// The sorted [identities](crate::identity) of messages that the destination gets in another way.
     pub excluded: Arc<[u64]>,
+    /// The only source queues of their topics to copy. The bridge then does not check those topics' other queues.
+    pub queues: Vec<SourceQueue>,
 }
 
 /// The addresses and credentials of one cluster.
@@ -116,6 +120,7 @@ impl BridgeConfig {
             drain: false,
             keeps_times: false,
             excluded: Arc::default(),
+            queues: Vec::new(),
         }
     }
 

@@ -49,4 +49,4 @@ pub use config::{
 };
 pub use event::{BridgeEvent, SourceQueue};
 pub use lane::summary::{LaneSummary, copied_from, identity};
-pub use topic::MAX_LANES;
+pub use topic::{MAX_LANES, inbound_lane_id};

@@ -14,7 +14,7 @@ use skylark_core::wire::response::Response;
 use crate::cluster::{Fault, Owner, Ticket};
 use crate::config::{BridgeConfig, Mapping, Side, Start};
 use crate::context::Context;
-use crate::event::BridgeEvent;
+use crate::event::{BridgeEvent, SourceQueue};
 use crate::lane::{Lane, pull_request};
 use crate::position::{mix, mix_text};
 use crate::received::Received;
@@ -57,6 +57,8 @@ pub struct Topic {
     pub names: Arc<Names>,
     /// The indexes of the topic's lanes.
     pub lanes: Vec<usize>,
+    /// The topic's part of [`BridgeConfig::queues`].
+    selected: Vec<SourceQueue>,
     /// The source brokers that were absent or former at the last update.
     gone: Vec<String>,
     /// Names the source brokers that are absent and have no lane to report that.
@@ -96,9 +98,18 @@ impl Names {
     }
 
     pub fn hash(&self, bridge: &str, queue_id: i32) -> u64 {
-        let source = self.mapping.source.to_string();
-        [bridge, self.side.name(), &source, &self.destination].into_iter().fold(queue_id as u64, mix_text)
+        hash_queue([bridge, self.side.name(), &self.mapping.source.to_string(), &self.destination], queue_id)
     }
+}
+
+/// Returns the ID of the lane that copies a remote queue to the local topic with the same name.
+pub fn inbound_lane_id(bridge: &str, topic: &str, broker: &str, queue_id: i32) -> u64 {
+    mix(hash_queue([bridge, Side::Remote.name(), topic, topic], queue_id), mix_text(0, broker))
+}
+
+/// `names` are the bridge, the side of the source, the source and the destination.
+fn hash_queue(names: [&str; 4], queue_id: i32) -> u64 {
+    names.into_iter().fold(queue_id as u64, mix_text)
 }
 
 impl Topic {
@@ -130,6 +141,12 @@ impl Topic {
             absence: None,
             absence_check_at: Instant(0),
             absence_checks: VecMap::new(),
+            selected: config
+                .queues
+                .iter()
+                .filter(|it| it.side == side && it.topic == names.source_queue)
+                .cloned()
+                .collect(),
             names,
             lanes: Vec::new(),
             fault: None,
@@ -150,6 +167,11 @@ impl Topic {
             route.queues.iter().any(|queues| queues.broker == scan.broker && queues.read_queues == scan.read_queues)
         });
         for queues in route.queues.iter().filter(|queues| !is_absent(route, &queues.broker)) {
+            let (is_whole, selected) = (self.selected.is_empty(), self.selected.iter());
+            let selected = selected.filter(|queue| queue.broker == queues.broker);
+            if !is_whole && selected.clone().next().is_none() {
+                continue;
+            }
             if queues.perm & READ == 0 {
                 problem = Some(format!("is not readable on broker '{}'; give it read permission", queues.broker));
                 continue;
@@ -158,12 +180,14 @@ impl Topic {
                 let (broker, count) = (&queues.broker, queues.write_queues);
                 problem = Some(format!("has unreadable queues on broker '{broker}'; raise readQueueNums to {count}"));
             }
-            if cx.config.drain && source.lite.is_none() && self.scans.iter().all(|scan| scan.broker != queues.broker) {
+            let needs_scan = cx.config.drain && is_whole && source.lite.is_none();
+            if needs_scan && self.scans.iter().all(|scan| scan.broker != queues.broker) {
                 self.scans.push(Scan::new(queues.broker.clone(), queues.read_queues));
             }
             let count = if source.lite.is_some() { 1 } else { queues.read_queues };
-            let known = self.lanes.iter().filter(|index| lanes[**index].queue.broker == queues.broker).count();
-            for id in known as i32..count {
+            let last = self.lanes.iter().map(|index| &lanes[*index].queue).rfind(|queue| queue.broker == queues.broker);
+            let new = last.map_or(0, |queue| queue.id + 1)..count;
+            for id in new.filter(|id| is_whole || selected.clone().any(|queue| queue.id == *id)) {
                 if lanes.len() == MAX_LANES {
                     problem = Some(format!("exceeds the limit of {MAX_LANES} queues per bridge; run a second bridge"));
                     break;

@@ -48,7 +48,10 @@ const RULES: &[(&str, &str)] = &[
     ("tests/cluster/src/", "unit"),
     ("tests/cluster/", "unit:skylark-test-cluster"),
     ("native/src/cli/commands/cluster/", "unit:cli:: mod:clusters mod:cluster_admin"),
-    ("native/tools/src/commands/migrate/", "unit:skylark-tools mod:cli_migrate mod:migrate_interop"),
+    (
+        "native/tools/src/commands/migrate/",
+        "unit:skylark-tools mod:cli_migrate mod:migrate_cutover mod:migrate_interop",
+    ),
     ("native/tools/src/commands/", "unit:skylark-tools unit:cli:: server:cli_ mod:tutorial"),
     ("native/src/cli/", "unit:cli:: server:cli_ mod:peers mod:tutorial"),
     ("native/tools/src/bridge_driver/", "unit:bridge mod:bridge"),

@@ -93,11 +93,12 @@ impl KeepAlive {
         Self { path: Some(path), ..Self::default() }
     }
 
+    /// Returns the most recently used connection, so that consecutive requests share one, as the writer of a lane must.
     fn take_idle(&self, address: &str) -> Option<Socket> {
         let mut idle = self.idle.borrow_mut();
         idle.retain(|(_, since, _)| since.elapsed() < MAX_IDLE);
-        let index = idle.iter().position(|(known, ..)| known == address)?;
-        Some(idle.swap_remove(index).2)
+        let index = idle.iter().rposition(|(known, ..)| known == address)?;
+        Some(idle.remove(index).2)
     }
 
     async fn send(&self, address: &str, frame: Vec<u8>) -> Result<Vec<u8>, String> {

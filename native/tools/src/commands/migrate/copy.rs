@@ -41,7 +41,8 @@ pub(super) async fn run(migration: &Migration, plan: &Plan, moved: &Moved, repor
         let mut queues = 0;
         let fitting = rest.iter().take(MAX_TOPICS / 2).take_while(|topic| {
             queues += topic.queues.len();
-            queues <= MAX_LANES
+            // The cost of each response grows with the number of lanes in its bridge.
+            queues <= MAX_LANES / 8
         });
         let batch;
         (batch, rest) = rest.split_at(fitting.count().max(1));
@@ -100,6 +101,7 @@ fn start_bridge(
         drain: true,
         keeps_times,
         excluded: moved.delayed.clone(),
+        queues: topics.iter().flat_map(TopicPlan::source_queues).collect(),
         ..BridgeConfig::new(name, local.endpoint.clone(), remote.endpoint.clone())
     };
     let access = |connection: &Connection| Access { dialer: Dialer::local(connection.tls.clone(), None), tokens: None };

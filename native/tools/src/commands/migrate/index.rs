@@ -2,39 +2,44 @@
 //!
 //! Each copy names its lane and its source offset. Two copies of one lane that are equally far apart in both queues
 //! count as the ends of an unbroken span, so a queue with one source takes a few reads regardless of its length. A queue
-//! with several sources is read in full.
+//! with several sources is read in full. A run reads only what follows the part that the last run has saved.
 
 use std::ops::Range;
 
-use skylark_bridge::{copied_from, group_name, identity};
-use skylark_core::ordered::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
+use skylark_bridge::{LaneSummary, copied_from, group_name, identity, inbound_lane_id};
+use skylark_core::ordered::OrdMap;
 use skylark_core::record::Record;
 
-use super::copy::Lanes;
-use super::inventory::{Inventory, QueueId, Queues, count};
+use super::inventory::{Inventory, QueueId, Stamp, Stamps, count};
 use super::pending::Moved;
-use super::plan::{Plan, TopicPlan};
+use super::plan::Plan;
 use super::report::{MappingRow, Report, Risk};
+use super::state::TopicState;
+use super::topic::TopicPlan;
 use super::{Migration, Result};
 use crate::terminal::pluralize;
 
 /// The length of a span from which its end is searched instead of read.
 const PAGE: i64 = 64;
+/// Maximum number of spans with which a queue is saved.
+const MAX_SAVED_SPANS: usize = 1_000;
 
 pub(super) struct TopicIndex<'a> {
     pub topic: &'a TopicPlan,
+    saved: Option<&'a TopicState>,
     /// The source queue of each lane.
     pub lanes: OrdMap<u64, QueueId>,
-    /// The destination's queues.
-    pub queues: Queues,
+    /// The destination's queues, as far as they are read.
+    pub queues: Stamps,
     /// The copies in each destination queue, in order.
     pub spans: OrdMap<QueueId, Vec<Span>>,
-    /// The number of planned messages that need no copy, because they moved while they were pending.
-    moved: u64,
+    /// In a dry run, the first offset of each source queue whose copy [`Self::project`] has assumed.
+    pub projected: OrdMap<QueueId, i64>,
 }
 
 /// Consecutive copies of consecutive messages.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Span {
     pub lane: u64,
     /// The offset of the first message in the source's queue, and in the destination's.
@@ -43,57 +48,64 @@ pub(super) struct Span {
     pub len: i64,
 }
 
+/// The copies of one source queue.
+#[derive(Default)]
+struct Copies<'a> {
+    /// The source offsets, sorted by their start.
+    offsets: Vec<Range<i64>>,
+    /// The end of those offsets, and the queue with the last copy.
+    last: Option<(i64, &'a QueueId)>,
+}
+
 impl<'a> TopicIndex<'a> {
-    pub(super) async fn read(
-        migration: &Migration,
-        topic: &'a TopicPlan,
-        lanes: &Lanes,
-        moved: &Moved,
-    ) -> Result<Self> {
-        let queues = migration.destination.queues(&topic.destination).await?;
-        let mut index = Self { topic, lanes: OrdMap::new(), queues, spans: OrdMap::new(), moved: 0 };
-        let mut ends: OrdMap<&QueueId, OrdMap<u64, i64>> = OrdMap::new();
-        for lane in lanes.get(&topic.name).into_iter().flatten() {
-            let source = (lane.queue.broker.clone(), lane.queue.id);
-            if let (Some(destination), Some(planned)) = (&lane.destination, topic.queues.get(&source)) {
-                ends.entry(destination).or_default().insert(lane.id, planned.end);
-                index.lanes.insert(lane.id, source);
-            }
+    /// Reads the destination as it was at the start of the run.
+    pub(super) async fn read(migration: &'a Migration, topic: &'a TopicPlan) -> Result<Self> {
+        let lane = |queue: &QueueId| (inbound_lane_id(&migration.name, &topic.name, &queue.0, queue.1), queue.clone());
+        let (lanes, saved) = (topic.queues.keys().map(lane).collect(), migration.saved.topics.get(&topic.name));
+        let mut index =
+            Self { topic, saved, lanes, queues: OrdMap::new(), spans: OrdMap::new(), projected: OrdMap::new() };
+        // Other source queues have other lanes.
+        let saved = saved.filter(|saved| saved.read_queues == topic.read_queues());
+        for (queue, stamp, spans) in saved.into_iter().flat_map(|saved| &saved.copies) {
+            index.queues.insert(queue.clone(), *stamp);
+            index.spans.insert(queue.clone(), spans.clone());
         }
-        for (queue, ends) in ends {
-            let spans = index.read_queue(&migration.destination, queue, ends).await?;
-            index.spans.insert(queue.clone(), spans);
-        }
-        // A lane changes its queue when the topic's write queues are reduced, which leaves its copies in two queues.
-        if index.count_copies().0 < topic.queues.values().map(count).sum() {
-            for queue in index.queues.keys() {
-                let ends = index.lanes.keys().map(|lane| (*lane, i64::MAX)).collect();
-                let spans = index.read_queue(&migration.destination, queue, ends).await?;
-                index.spans.insert(queue.clone(), spans);
-            }
-        }
-        for (queue, planned) in topic.queues.iter().filter(|_| !moved.delayed.is_empty()) {
-            let spans = index.spans.values().flatten().filter(|span| index.lanes[&span.lane] == *queue);
-            let copied: OrdSet<_> = spans.map(|span| (span.source, span.len)).chain([(planned.end, 0)]).collect();
-            let mut next = planned.start;
-            for (first, len) in copied {
-                let scan = migration.source.scan(&topic.name, queue, next..first.min(planned.end), |record| {
-                    index.moved += u64::from(moved.is_delayed(identity(&topic.name, record)));
-                });
-                scan.await?;
-                next = next.max(first + len);
-            }
-        }
+        index.update(&migration.destination, topic.existing.clone()).await?;
         Ok(index)
     }
 
-    /// Reads a destination queue until each lane has reached its source offset in `ends`.
-    async fn read_queue(&self, cluster: &Inventory, queue: &QueueId, mut ends: OrdMap<u64, i64>) -> Result<Vec<Span>> {
-        let (mut unread, mut spans) = (self.queues.get(queue).cloned().unwrap_or_default(), Vec::<Span>::new());
-        ends.retain(|_, end| *end > 0);
-        while !unread.is_empty() && !ends.is_empty() {
-            let (page, first_changed) =
-                (unread.start..unread.end.min(unread.start + PAGE), spans.len().saturating_sub(1));
+    /// Reads the messages that the destination has stored since the last read.
+    pub(super) async fn refresh(&mut self, destination: &Inventory) -> Result<()> {
+        self.update(destination, destination.stamps(&self.topic.destination).await?).await
+    }
+
+    async fn update(&mut self, destination: &Inventory, stamps: Stamps) -> Result<()> {
+        self.spans.retain(|queue, _| stamps.contains_key(queue));
+        for (queue, stamp) in &stamps {
+            let known = self.queues.get(queue).copied().unwrap_or_default();
+            let (mut spans, mut unread) = (self.spans.remove(queue).unwrap_or_default(), stamp.offsets());
+            if known.is_unchanged(*stamp) || destination.continues(&self.topic.name, queue, known, &unread).await? {
+                unread.start = unread.start.max(known.end);
+                spans = spans.into_iter().filter_map(|span| span.retained_from(stamp.start)).collect();
+            } else {
+                spans.clear();
+            }
+            self.read_queue(destination, queue, unread, &mut spans).await?;
+            self.spans.extend((!spans.is_empty()).then(|| (queue.clone(), spans)));
+        }
+        self.queues = stamps;
+        Ok(())
+    }
+
+    async fn read_queue(
+        &self,
+        cluster: &Inventory,
+        queue: &QueueId,
+        mut unread: Range<i64>,
+        spans: &mut Vec<Span>,
+    ) -> Result<()> {
+        while !unread.is_empty() {
+            let page = unread.start..unread.end.min(unread.start + PAGE);
             unread.start = page.end;
             let scan = cluster.scan(&self.topic.name, queue, page, |record| {
                 let Some(copy) = self.span_of(record) else { return };
@@ -107,11 +119,8 @@ impl<'a> TopicIndex<'a> {
                 unread.start = self.search_end(cluster, queue, *last, unread.clone()).await?;
                 last.len = unread.start - last.destination;
             }
-            for span in &spans[first_changed..] {
-                ends.retain(|lane, end| *lane != span.lane || span.source + span.len < *end);
-            }
         }
-        Ok(spans)
+        Ok(())
     }
 
     /// Returns the destination offset at which a span ends. It usually fills the queue, so the search starts at the end.
@@ -142,15 +151,118 @@ impl<'a> TopicIndex<'a> {
         Some(Span { lane, source: source as i64, destination: record.queue_offset, len: 1 })
     }
 
-    /// Reports how many of the planned messages have a copy, and whether the copies are in the planned queues.
-    pub(super) fn compare(&self, migration: &Migration, plan: &Plan, report: &mut Report<'_>) {
-        let (topic, name) = (self.topic, &self.topic.name);
-        let ((found, duplicates), mut has_moved) = (self.count_copies(), false);
-        let paired: OrdMap<_, _> = topic.source.keys().zip(topic.destination.keys()).collect();
+    /// Returns the topic with only the queues that have changed since the last run or lack a copy, if there are any.
+    pub(super) fn changed_part(&self) -> Option<TopicPlan> {
+        let (topic, copies) = (self.topic, self.copies());
+        let changed = topic.queues.iter().filter(|(queue, planned)| {
+            !Range::is_empty(planned)
+                && (!self.saved_source(queue).is_unchanged(topic.stamps[*queue])
+                    || !copies[*queue].gaps(planned).is_empty())
+        });
+        let queues: OrdMap<_, _> = changed.map(|(queue, planned)| (queue.clone(), planned.clone())).collect();
+        (!queues.is_empty()).then(|| topic.with_queues(queues))
+    }
+
+    /// Warns of the messages that came and went between two runs. The bridge does so only after a copy in their queue.
+    pub(super) fn check_expired(&self, report: &mut Report<'_>) {
+        let copies = self.copies();
+        let lost = self.topic.queues.iter().filter(|_| self.saved.is_some()).map(|(queue, planned)| {
+            let last = copies[queue].last.map(|(end, _)| end);
+            let is_reported = last.is_some() && !planned.is_empty();
+            if is_reported { 0 } else { count(&(last.unwrap_or(0).max(self.saved_source(queue).end)..planned.start)) }
+        });
+        if let lost @ 1.. = lost.sum::<u64>() {
+            let (lost, name) = (pluralize(lost, "message"), &self.topic.name);
+            report.warn(format!("the source deleted {lost} of topic {name} before the copy"));
+        }
+    }
+
+    /// Describes each source queue like a lane of the bridge, also if the bridge had nothing to copy from it.
+    pub(super) fn summaries(&self) -> Vec<LaneSummary> {
+        let copies = self.copies();
+        let summary = |(id, queue): (&u64, &QueueId)| LaneSummary {
+            queue: self.topic.source_queue(queue),
+            id: *id,
+            destination: Some(copies[queue].last.map_or_else(|| self.topic.target(queue), |(_, to)| to.clone())),
+            offset: copies[queue].last.map(|(end, _)| end as u64),
+        };
+        let mut summaries: Vec<_> = self.lanes.iter().map(summary).collect();
+        summaries.sort_by(|a, b| (&a.queue.broker, a.queue.id).cmp(&(&b.queue.broker, b.queue.id)));
+        summaries
+    }
+
+    /// Adds the copies that a run would make, so that a dry run can check the result. Returns their number.
+    pub(super) fn project(&mut self) -> u64 {
+        let mut total = 0;
+        for LaneSummary { queue, id: lane, destination, offset } in self.summaries() {
+            let queue = (queue.broker, queue.id);
+            let planned = &self.topic.queues[&queue];
+            let source = planned.start.max(offset.unwrap_or(0) as i64).max(self.saved_source(&queue).end);
+            let Some(target) = destination.filter(|_| source < planned.end) else { continue };
+            let (stamp, len) = (self.queues.entry(target.clone()).or_default(), planned.end - source);
+            self.spans.entry(target).or_default().push(Span { lane, source, destination: stamp.end, len });
+            stamp.end += len;
+            total += len as u64;
+            self.projected.insert(queue, source);
+        }
+        total
+    }
+
+    /// Returns whether the destination has a message that this migration has not copied.
+    pub(super) fn has_other_messages(&self) -> bool {
+        let copies: i64 = self.spans.values().flatten().map(|span| span.len).sum();
+        (copies as u64) < self.queues.values().map(|stamp| count(&stamp.offsets())).sum()
+    }
+
+    /// Checks that each planned message has a copy in the planned queue. Returns the number of those that lack one.
+    pub(super) async fn check(
+        &self,
+        migration: &Migration,
+        plan: &Plan,
+        moved: &Moved,
+        report: &mut Report<'_>,
+    ) -> Result<u64> {
+        let (topic, name, copies) = (self.topic, &self.topic.name, self.copies());
+        let (mut missing, mut incomplete) = (0, Vec::new());
+        for (queue @ (broker, id), planned) in &topic.queues {
+            let before = missing;
+            for gap in copies[queue].gaps(planned) {
+                missing += count(&gap);
+                // A message that moved while it was pending needs no copy.
+                if !moved.delayed.is_empty() {
+                    let scan = migration.source.scan(name, queue, gap, |record| {
+                        missing -= u64::from(moved.is_delayed(identity(name, record)));
+                    });
+                    scan.await?;
+                }
+            }
+            incomplete.extend((missing > before).then(|| format!("queue {id} on {broker}")));
+        }
+        if missing > 0 {
+            let problem = format!(
+                "the destination lacks {} of topic {name}, in {}; check `skylark dlq list {}` and the retention of both clusters",
+                pluralize(missing, "message"),
+                incomplete.join(", "),
+                group_name(&migration.name)
+            );
+            report.risk(Risk::Missing, problem);
+        }
+        let is_misplaced = |(queue, spans): (&QueueId, &Vec<Span>)| {
+            spans.iter().any(|it| topic.target(&self.lanes[&it.lane]) != *queue)
+        };
+        if topic.keeps_layout() && self.spans.iter().any(is_misplaced) {
+            report.topics.entry(name.clone()).or_default().keeps_layout = false;
+            topic.check_order("has copies in other queues than their originals", migration, plan, report);
+        }
+        Ok(missing)
+    }
+
+    /// Reports the numbers of copies, and those whose queue or offset differs from the original's.
+    pub(super) fn describe(&self, missing: u64, report: &mut Report<'_>) {
+        let name = &self.topic.name;
         for (queue, spans) in &self.spans {
             for span in spans {
                 let source = &self.lanes[&span.lane];
-                has_moved |= source.1 != queue.1 || paired.get(&source.0) != Some(&&queue.0);
                 if source != queue || span.source != span.destination {
                     report.renumbered.insert(name.clone());
                     report.mapping.push(MappingRow {
@@ -162,56 +274,81 @@ impl<'a> TopicIndex<'a> {
                 }
             }
         }
+        let copies = self.copies();
+        let duplicates = self.topic.queues.iter().map(|(queue, planned)| copies[queue].duplicates(planned)).sum();
         let row = report.topics.entry(name.clone()).or_default();
-        (row.destination, row.duplicates) = (Some(found), Some(duplicates));
-        row.keeps_layout &= !has_moved;
-        if let missing @ 1.. = row.source - found {
-            let problem = format!(
-                "the destination lacks {} of topic {name}, in {}; check `skylark dlq list {}` and the retention of both clusters",
-                pluralize(missing, "message"),
-                self.incomplete_queues().join(", "),
-                group_name(&migration.name)
-            );
-            report.risk(Risk::Missing, problem);
-        }
-        if has_moved && topic.keeps_layout() {
-            topic.check_order(migration, plan, report);
-        }
+        (row.destination, row.duplicates) = (Some(row.source - missing), Some(duplicates));
     }
 
-    fn incomplete_queues(&self) -> Vec<String> {
-        let queues = self.topic.queues.iter().filter(|(queue, planned)| {
-            let spans = self.spans.values().flatten().filter(|span| self.lanes[&span.lane] == **queue);
-            spans.map(|span| count(&span.within(planned))).sum::<u64>() != count(planned)
+    /// Returns what the next run needs, once the planned messages are copied.
+    pub(super) fn to_state(&self) -> TopicState {
+        let topic = self.topic;
+        let sources = topic.stamps.iter().map(|(queue, stamp)| {
+            let saved = self.saved_source(queue);
+            let unread = Stamp { start: stamp.start, end: stamp.start, stored_at: 0 };
+            let is_copied = topic.is_readable(queue);
+            (queue.clone(), if is_copied { *stamp } else { std::cmp::max_by_key(unread, saved, |it| it.end) })
         });
-        queues.map(|((broker, id), _)| format!("queue {id} on {broker}")).collect()
+        let copies = self.queues.iter().filter(|(_, stamp)| stamp.end > 0).filter_map(|(queue, stamp)| {
+            let spans = self.spans.get(queue).map_or(&[][..], Vec::as_slice);
+            (spans.len() <= MAX_SAVED_SPANS).then(|| (queue.clone(), *stamp, spans.to_vec()))
+        });
+        TopicState {
+            keeps_layout: topic.keeps_layout(),
+            read_queues: topic.read_queues(),
+            used_queues: topic.removed.used_queues.clone(),
+            sources: sources.filter(|(_, stamp)| stamp.end > 0).collect(),
+            copies: copies.collect(),
+        }
     }
 
-    /// Returns the number of planned messages that have a copy, and the number of their further copies.
-    fn count_copies(&self) -> (u64, u64) {
-        let mut spans: Vec<_> = self.spans.values().flatten().collect();
-        spans.sort_by_key(|span| (span.lane, span.source));
-        let (mut distinct, mut total) = (0, 0);
-        for spans in spans.chunk_by(|a, b| a.lane == b.lane) {
-            let (planned, mut counted_to) = (&self.topic.queues[&self.lanes[&spans[0].lane]], 0);
+    fn saved_source(&self, queue: &QueueId) -> Stamp {
+        self.saved.map(|saved| saved.source(queue)).unwrap_or_default()
+    }
+
+    /// Returns the copies of every source queue.
+    fn copies(&self) -> OrdMap<QueueId, Copies<'_>> {
+        let mut all: OrdMap<_, _> = self.topic.queues.keys().map(|queue| (queue.clone(), Copies::default())).collect();
+        for (queue, spans) in &self.spans {
             for span in spans {
-                let copied = span.within(planned);
-                distinct += count(&(copied.start.max(counted_to)..copied.end));
-                total += count(&copied);
-                counted_to = counted_to.max(copied.end);
+                let Some(copies) = all.get_mut(&self.lanes[&span.lane]) else { continue };
+                copies.offsets.push(span.source..span.source + span.len);
+                copies.last = copies.last.max(Some((span.source + span.len, queue)));
             }
         }
-        (distinct + self.moved, total - distinct)
+        all.values_mut().for_each(|copies| copies.offsets.sort_by_key(|offsets| offsets.start));
+        all
+    }
+}
+
+impl Copies<'_> {
+    /// Returns the parts of `planned` that have no copy.
+    fn gaps(&self, planned: &Range<i64>) -> Vec<Range<i64>> {
+        let (mut gaps, mut next) = (Vec::new(), planned.start);
+        for copied in self.offsets.iter().chain([&(planned.end..planned.end)]) {
+            gaps.extend(Some(next..copied.start.min(planned.end)).filter(|gap| !gap.is_empty()));
+            next = next.max(copied.end);
+        }
+        gaps
+    }
+
+    /// Returns the number of copies of the messages in `planned`, apart from the first copy of each.
+    fn duplicates(&self, planned: &Range<i64>) -> u64 {
+        let within = |copied: &Range<i64>| count(&(copied.start.max(planned.start)..copied.end.min(planned.end)));
+        let uncopied: u64 = self.gaps(planned).iter().map(count).sum();
+        self.offsets.iter().map(within).sum::<u64>() + uncopied - count(planned)
     }
 }
 
 impl Span {
-    /// Returns the span's source offsets that are in a range.
-    fn within(self, offsets: &Range<i64>) -> Range<i64> {
-        self.source.max(offsets.start)..(self.source + self.len).min(offsets.end)
+    /// Returns the part of the span at and after a destination offset.
+    fn retained_from(self, offset: i64) -> Option<Self> {
+        let expired = (offset - self.destination).max(0);
+        let (source, destination, len) = (self.source + expired, self.destination + expired, self.len - expired);
+        (len > 0).then_some(Self { lane: self.lane, source, destination, len })
     }
 
-    const fn end(self) -> i64 {
+    pub(super) const fn end(self) -> i64 {
         self.destination + self.len
     }
 

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use serde::{Deserialize, Serialize};
 use skylark_admin::Invocation;
 use skylark_admin::operator::{Broker, parse_records};
 use skylark_bridge::Endpoint;
@@ -38,7 +39,19 @@ pub(super) type Queues = OrdMap<QueueId, Range<i64>>;
 pub(super) type Offsets = OrdMap<QueueId, i64>;
 
 /// The committed offsets, by topic or light queue and then by group.
-type AllOffsets = OrdMap<String, OrdMap<String, Offsets>>;
+pub(super) type AllOffsets = OrdMap<String, OrdMap<String, Offsets>>;
+
+/// The state of each queue of a topic.
+pub(super) type Stamps = OrdMap<QueueId, Stamp>;
+
+/// A queue's retained offsets, and the store time of its last message, which shows whether the queue was replaced.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Stamp {
+    pub start: i64,
+    pub end: i64,
+    /// In Unix ms. It is not positive if the broker does not report it.
+    pub stored_at: i64,
+}
 
 pub(super) struct Connection {
     pub endpoint: Endpoint,
@@ -52,6 +65,8 @@ pub(super) struct Inventory {
     pub masters: OrdMap<String, Master>,
 
     pub offsets: AllOffsets,
+    /// The number of messages that [`Self::scan`] has read.
+    pub inspected: Cell<u64>,
     printed_at: Cell<Instant>,
 }
 
@@ -79,8 +94,14 @@ impl Inventory {
         }
         let masters = concurrently(cluster.brokers().into_iter().map(|broker| Master::read(&cluster, broker))).await?;
         let masters = masters.into_iter().map(|master| (master.broker.name.clone(), master)).collect();
-        let mut inventory =
-            Self { connection, cluster, masters, offsets: OrdMap::new(), printed_at: Instant::now().into() };
+        let mut inventory = Self {
+            connection,
+            cluster,
+            masters,
+            offsets: OrdMap::new(),
+            inspected: 0.into(),
+            printed_at: Instant::now().into(),
+        };
         inventory.offsets = inventory.read_offsets().await?;
         Ok(inventory)
     }
@@ -134,33 +155,59 @@ impl Inventory {
         self.offsets.get(topic)?.get(group)?.get(queue).copied()
     }
 
-    /// Reads the current offsets of all read queues in a layout.
-    pub(super) async fn queues(&self, layout: &OrdMap<String, TopicConfig>) -> Result<Queues> {
-        let mut queues = Queues::new();
+    /// Reads the current state of all read queues in a layout. [`Self::skip_expired`] completes it.
+    pub(super) async fn stamps(&self, layout: &OrdMap<String, TopicConfig>) -> Result<Stamps> {
+        let mut stamps = Stamps::new();
         for (name, config) in layout {
             let stats = self.cluster.topic_queues(self.broker(name)?, &config.name).await?;
             let listed = stats.len() as i32;
-            queues.extend(stats.into_iter().map(|(id, stats)| ((name.clone(), id), stats.min..stats.max)));
+            for (id, stats) in stats {
+                let stamp = Stamp { start: stats.min, end: stats.max, stored_at: stats.last_update };
+                stamps.insert((name.clone(), id), stamp);
+            }
             // Apache's broker lists only the write queues.
             for id in listed..config.read_queues {
                 let queue = (name.clone(), id);
-                queues.insert(queue.clone(), self.bounds(&config.name, &queue).await?);
-            }
-            // Apache RocketMQ 4 does not raise the minimum of a queue whose messages have all expired.
-            for (queue, stored) in
-                queues.iter_mut().filter(|(queue, _)| queue.0 == *name && self.masters[name].is_version_4())
-            {
-                while !Range::is_empty(stored) {
-                    let (page, next) =
-                        self.read_page(&config.name, queue, stored.start..stored.end.min(stored.start + 1)).await?;
-                    stored.start = stored.end.min(if page.is_empty() { next } else { queue_offset(&page) });
-                    if !page.is_empty() {
-                        break;
-                    }
-                }
+                let Range { start, end } = self.bounds(&config.name, &queue).await?;
+                stamps.insert(queue, Stamp { start, end, stored_at: 0 });
             }
         }
-        Ok(queues)
+        Ok(stamps)
+    }
+
+    /// Moves the start of a queue to its first readable message. Apache RocketMQ 4 does not raise the minimum of a queue
+    /// whose messages have all expired.
+    pub(super) async fn skip_expired(&self, topic: &str, queue: &QueueId, stamp: &mut Stamp) -> Result<()> {
+        while stamp.start < stamp.end && self.masters[&queue.0].is_version_4() {
+            let (page, next) = self.read_page(topic, queue, stamp.start..stamp.start + 1).await?;
+            stamp.start = stamp.end.min(if page.is_empty() { next } else { queue_offset(&page) });
+            if !page.is_empty() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether a message has expired although its offset is not below the queue's minimum.
+    pub(super) async fn has_expired(&self, topic: &str, queue: &QueueId, offset: i64) -> Result<bool> {
+        Ok(self.masters[&queue.0].is_version_4()
+            && self.read_page(topic, queue, offset..offset + 1).await?.0.is_empty())
+    }
+
+    /// Returns whether a queue that retains `stored` has only grown or expired since it had the state `known`.
+    pub(super) async fn continues(
+        &self,
+        topic: &str,
+        queue: &QueueId,
+        known: Stamp,
+        stored: &Range<i64>,
+    ) -> Result<bool> {
+        let mut is_same = known.end <= stored.start;
+        if !is_same && known.end <= stored.end {
+            let last = known.end - 1..known.end;
+            self.scan(topic, queue, last, |record| is_same = record.stored_at.0 == known.stored_at).await?;
+        }
+        Ok(is_same)
     }
 
     pub(super) async fn bounds(&self, topic: &str, (broker, queue_id): &QueueId) -> Result<Range<i64>> {
@@ -183,20 +230,17 @@ impl Inventory {
     ) -> Result<()> {
         while !offsets.is_empty() {
             let (bytes, next) = self.read_page(topic, queue, offsets.clone()).await?;
+            let records = parse_records(&bytes)?;
+            self.inspected.update(|total| total + records.len() as u64);
             // A broker that skips expired messages returns later ones instead.
-            parse_records(&bytes)?
-                .iter()
-                .filter(|it| it.topic != topic || it.queue_offset < offsets.end)
-                .for_each(&mut visit);
+            records.iter().filter(|it| it.topic != topic || it.queue_offset < offsets.end).for_each(&mut visit);
             offsets.start = next;
-            self.print_progress(|| {
-                format!(
-                    "Reading {topic}, queue {} on {}: {} left.",
-                    queue.1,
-                    queue.0,
-                    pluralize(count(&offsets), "message")
-                )
-            });
+            if let left @ 1.. = count(&offsets) {
+                let (broker, id) = queue;
+                self.print_progress(|| {
+                    format!("Reading {topic}, queue {id} on {broker}: {} left.", pluralize(left, "message"))
+                });
+            }
         }
         Ok(())
     }
@@ -285,6 +329,17 @@ impl Inventory {
     }
 }
 
+impl Stamp {
+    pub(super) const fn offsets(self) -> Range<i64> {
+        self.start..self.end
+    }
+
+    /// Returns whether the queue has the same last message as `later`.
+    pub(super) const fn is_unchanged(self, later: Self) -> bool {
+        self.end == later.end && self.stored_at == later.stored_at
+    }
+}
+
 impl Master {
     async fn read(cluster: &Cluster, broker: &Broker) -> Result<Self> {
         let settings = cluster.request(broker, &Request::Admin(Admin::Config)).await?.text();
@@ -317,7 +372,7 @@ impl Master {
         self.property(key).parse().ok()
     }
 
-    pub(super) fn is_version_4(&self) -> bool {
+    fn is_version_4(&self) -> bool {
         !self.is_skylark() && self.property("timerWheelEnable").is_empty()
     }
 

@@ -2,7 +2,8 @@
 //!
 //! A run reads both clusters ([`inventory`]), checks and creates what the destination needs ([`plan`]), copies with a
 //! bridge ([`copy`]) and finds the copies ([`index`]). A cutover also sets the consumer offsets ([`offsets`]), and
-//! moves the [`pending`] messages.
+//! moves the [`pending`] messages. Each run saves its [`state`], so that the next one skips what has not changed. A dry
+//! run applies the same checks to the copies that it expects, and estimates the [`downtime`].
 //!
 //! Invariants:
 //! - The command changes no topic, message or offset of the source.
@@ -10,6 +11,9 @@
 //! - A cutover succeeds only if it leaves nothing behind, except what `--allow` accepts.
 
 mod copy;
+mod downtime;
+mod follow;
+mod groups;
 mod index;
 mod inventory;
 mod offsets;
@@ -17,18 +21,26 @@ mod pending;
 mod plan;
 mod report;
 mod settings;
+mod state;
+mod topic;
+mod unreadable;
+
+use std::time::Instant;
 
 use clap::Args;
 use futures::{StreamExt as _, TryStreamExt as _};
-use skylark_bridge::{Endpoint, group_name, validate_name};
+use skylark_bridge::{Endpoint, LaneSummary, group_name, validate_name};
 use skylark_core::record::crc;
 use skylark_core::wire::sign::Credentials;
 
+use self::copy::Lanes;
+use self::downtime::Work;
 use self::index::TopicIndex;
 use self::inventory::{Connection, Inventory};
 use self::pending::{Moved, Pending};
-use self::plan::Plan;
+use self::plan::{Plan, TopicPlan};
 use self::report::{Report, Risk};
+use self::state::{State, StateLane};
 use crate::args::cluster::{ClusterArgs, TlsArgs, parse_namesrv_arg};
 use crate::args::paths;
 use crate::shutdown::ShutdownSignal;
@@ -46,14 +58,18 @@ type Result<T> = std::result::Result<T, CommandError>;
     skylark migrate --from old:9876 -n new:9876 --expect broker-a,broker-b --cutover\n\n\
     Each run copies the messages that the destination lacks, and exits. The connection options are\n\
     for the destination. See docs/operate/migrate-from-apache.md.")]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub struct Migrate {
     /// Migrate only these topics and their consumer groups, instead of all.
     #[arg(long = "topic", short, value_name = "TOPIC,...", value_delimiter = ',')]
     topics: Vec<String>,
+    /// Leave out these topics.
+    #[arg(long, value_name = "TOPIC,...", value_delimiter = ',')]
+    exclude: Vec<String>,
     /// Fail unless the source has these brokers. A cutover from Apache RocketMQ requires this option.
     #[arg(long, value_name = "BROKER,...", value_delimiter = ',')]
     expect: Vec<String>,
-    /// Check the plan without changing anything.
+    /// Check the plan and estimate the downtime, without changing anything.
     #[arg(long)]
     dry_run: bool,
     /// Copy the remaining messages, the consumer offsets, and the delayed messages, retries, dead letters and open transactions. Stop the applications first.
@@ -62,6 +78,9 @@ pub struct Migrate {
     /// Turn these failed checks into warnings, or leave these kinds of pending messages at the source.
     #[arg(long, value_name = "CHECK,...", value_delimiter = ',')]
     allow: Vec<Risk>,
+    /// In a cutover, move each group past the destination's own messages, such as test messages, that come before copies that it has consumed.
+    #[arg(long)]
+    skip_existing: bool,
     /// Name under which the destination stores the progress. The default depends on --from and --access-key.
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
@@ -113,6 +132,9 @@ struct Migration {
     source: Inventory,
     destination: Inventory,
     is_cutover: bool,
+    /// The state that the last run has saved, and the destination broker that stores it.
+    saved: State,
+    state_broker: String,
 }
 
 impl Migrate {
@@ -134,49 +156,127 @@ impl Migrate {
     }
 
     async fn migrate(&self, name: String, from: Connection, to: Connection, report: &mut Report<'_>) -> Result<()> {
+        let started = Instant::now();
         let source = Inventory::read(from).await.map_err(|error| {
             CommandError::Failed(format!("cannot read the source, whose options start with --from: {error}"))
         })?;
         let destination = Inventory::read(to).await;
         let destination =
             destination.map_err(|error| CommandError::Failed(format!("cannot read the destination: {error}")))?;
-        let migration = Migration { name, source, destination, is_cutover: self.cutover };
+        let (saved, state_broker) = State::load(&destination, &name, report).await?;
+        let migration = Migration { name, source, destination, is_cutover: self.cutover, saved, state_broker };
 
-        let (names, mut pending) = (Plan::select(&migration, self, report)?, Pending::default());
+        let names = Plan::select(&migration, self, report)?;
+        let mut pending = Pending::new(migration.saved.timers.clone());
         pending.read(&migration.source).await?;
         let plan = Plan::new(&migration, self, names, report).await?;
         pending.report(&migration.source, &plan, report).await?;
         let moved = Moved::read(&migration, &plan, &pending, report).await?;
-        if self.dry_run || report.has_errors() {
-            return Ok(());
-        }
-        plan.create(&migration).await?;
-        plan.replace_brokers(&migration).await?;
-        plan.start_queues(&migration.destination).await?;
-
-        let lanes = copy::run(&migration, &plan, &moved, report).await?;
-        eprint_line!("Comparing the copies with the source.");
-        let indexes =
-            concurrently(plan.topics.iter().map(|topic| TopicIndex::read(&migration, topic, &lanes, &moved))).await?;
-        for index in &indexes {
-            index.compare(&migration, &plan, report);
-        }
-        if self.cutover && !report.has_errors() {
-            offsets::carry(&migration, &plan, &indexes, report).await?;
-            plan.restore_write_queues(&migration).await?;
-            plan.check_offsets(&migration.source, report).await?;
-            pending.check_producers(&migration.source, &plan, &moved, report).await?;
-            pending.report_unknown(report);
-        }
-        // The destination delivers these messages by itself, so they move only when nothing else can fail the cutover.
-        if self.cutover && !report.has_errors() {
-            pending.transfer(&migration, &plan, &lanes, moved, report).await?;
-        }
-        migration.remove_bridge().await
+        let result = if self.dry_run {
+            migration.predict(&plan, &moved, started, report).await
+        } else if report.has_errors() {
+            Ok(())
+        } else {
+            migration.execute(&plan, pending, moved, report).await
+        };
+        report.inspected = migration.source.inspected.get() + migration.destination.inspected.get();
+        result
     }
 }
 
 impl Migration {
+    /// Checks the result that a run would have, and estimates the downtime.
+    async fn predict(&self, plan: &Plan, moved: &Moved, started: Instant, report: &mut Report<'_>) -> Result<()> {
+        // A topic that has failed the check `existing` would be read in full, only to fail it again.
+        let is_usable = |topic: &&TopicPlan| report.allows(Risk::Existing) || topic.other_writer(&self.name).is_none();
+        let topics: Vec<_> = plan.topics.iter().filter(is_usable).collect();
+        let mut indexes = concurrently(topics.iter().map(|topic| TopicIndex::read(self, topic))).await?;
+        let mut new_messages = 0;
+        for index in &mut indexes {
+            index.check_expired(report);
+            new_messages += index.project();
+            index.check(self, plan, moved, report).await?;
+        }
+        let offsets = offsets::translate(self, plan, indexes.iter(), report).await?.len();
+        if topics.len() == plan.topics.len() {
+            let pending_messages = report.pending.values().flat_map(|counts| counts.values()).sum();
+            let work = Work { new_messages, pending_messages, offsets };
+            report.estimate = Some((new_messages, downtime::estimate(self, plan, started.elapsed(), &work).await?));
+        }
+        Ok(())
+    }
+
+    async fn execute(&self, plan: &Plan, mut pending: Pending, moved: Moved, report: &mut Report<'_>) -> Result<()> {
+        let lane = StateLane::new(&self.destination, &self.state_broker, &self.name)?;
+        let mut state = State { timers: pending.timer_scans.clone(), ..self.saved.clone() };
+        self.prepare(plan, &lane, &mut state).await?;
+        let (indexes, lanes) = self.copy(plan, &moved, &mut state, report).await?;
+        if !self.is_cutover {
+            offsets::translate(self, plan, indexes.iter().filter(|index| index.has_other_messages()), report).await?;
+        } else if !report.has_errors() {
+            let commits = offsets::translate(self, plan, indexes.iter(), report).await?;
+            plan.check_offsets(&self.source, report).await?;
+            pending.check_producers(&self.source, plan, &moved, report).await?;
+            pending.report_unknown(report);
+            // The destination delivers the pending messages by itself, so they move last.
+            if !report.has_errors() {
+                offsets::commit(&self.destination, &commits).await?;
+                plan.restore_write_queues(self).await?;
+                pending.transfer(self, plan, &lanes, moved, report).await?;
+                lane.save_cutover().await?;
+                return self.remove_bridge().await;
+            }
+        }
+        state.topics.extend(indexes.iter().map(|index| (index.topic.name.clone(), index.to_state())));
+        lane.save(&state).await?;
+        self.remove_bridge().await
+    }
+
+    /// Gives the destination the planned topics and groups.
+    async fn prepare(&self, plan: &Plan, lane: &StateLane<'_>, state: &mut State) -> Result<()> {
+        // An interrupted run must neither forget what it has created, nor lose its scan of the timers.
+        state.followed = plan.followed(self, false);
+        if !self.is_cutover || state.followed != self.saved.followed {
+            lane.save(state).await?;
+        }
+        plan.apply(&self.destination).await?;
+        let followed = plan.followed(self, true);
+        if followed != state.followed {
+            state.followed = followed;
+            lane.save(state).await?;
+        }
+        plan.replace_brokers(self).await?;
+        plan.start_queues(&self.destination).await
+    }
+
+    /// Copies the queues that have changed, and compares all queues with their copies.
+    async fn copy<'a>(
+        &'a self,
+        plan: &'a Plan,
+        moved: &Moved,
+        state: &mut State,
+        report: &mut Report<'_>,
+    ) -> Result<(Vec<TopicIndex<'a>>, Lanes)> {
+        let mut indexes = concurrently(plan.topics.iter().map(|topic| TopicIndex::read(self, topic))).await?;
+        indexes.iter().for_each(|index| index.check_expired(report));
+        let changed = Plan::of_topics(indexes.iter().filter_map(TopicIndex::changed_part).collect());
+        let started = Instant::now();
+        let bridged = copy::run(self, &changed, moved, report).await?;
+        state.rate.record(report.copied, started.elapsed());
+
+        eprint_line!("Comparing the copies with the source.");
+        concurrently(indexes.iter_mut().map(|index| index.refresh(&self.destination))).await?;
+        let mut lanes = Lanes::new();
+        for index in &indexes {
+            let (name, missing) = (&index.topic.name, index.check(self, plan, moved, report).await?);
+            index.describe(missing, report);
+            let bridged = |lane: &LaneSummary| bridged.get(name)?.iter().find(|it| it.queue == lane.queue).cloned();
+            let summaries = index.summaries().into_iter().map(|lane| bridged(&lane).unwrap_or(lane));
+            lanes.insert(name.clone(), summaries.collect());
+        }
+        Ok((indexes, lanes))
+    }
+
     /// Deletes the bridge's consumer group, unless it has dead letters. The lanes remain for the next run.
     async fn remove_bridge(&self) -> Result<()> {
         let (cluster, group) = (&self.destination.cluster, group_name(&self.name));

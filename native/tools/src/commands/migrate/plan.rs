@@ -1,62 +1,44 @@
 //! Decides which topics and groups the destination needs, checks that they can be migrated, and creates them.
 //!
-//! Invariant: a topic or group that the destination already has keeps its settings, except for
-//! [`Plan::restore_write_queues`].
+//! Invariant: a topic or group that the migration has not created keeps its settings, except for
+//! [`Plan::restore_write_queues`]. The others [follow](super::follow) the source.
 
-use std::ops::Range;
-
-use skylark_admin::operator::{is_system_group, is_system_topic};
-use skylark_bridge::{MAX_LANES, Mapping};
+use skylark_admin::operator::{TopicUpdate, is_system_group, is_system_topic};
 use skylark_client::internal::clock::Clock;
 use skylark_core::ordered::{OrdMap, OrdSet};
-use skylark_core::record::properties::{self, BRIDGE_VIA};
-use skylark_core::wire::body::placement::{LITE_SINCE, REPLACED_BROKERS, is_state_attribute};
-use skylark_core::wire::body::pop::RequestMode;
+use skylark_core::wire::body::placement::REPLACED_BROKERS;
 use skylark_core::wire::body::{BrokerData, GroupConfig};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::light::{LiteTopic, is_light};
 use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, PROXY_GROUP, READER_GROUP, is_name_char};
-use skylark_core::wire::request::{Admin, Body, Group, Pop, Request};
+use skylark_core::wire::request::{Admin, Request};
 use skylark_core::wire::types::TopicConfig;
 
-use super::inventory::{Inventory, Master, QueueId, Queues, READ, count};
-use super::pending::MIGRATED_BY;
+use super::follow::{Followed, baseline, set_baseline, topic_settings};
+use super::groups::{self, GroupPlan};
+use super::inventory::{Inventory, Master, count};
 use super::report::{Report, Risk, TopicRow};
+pub(super) use super::topic::TopicPlan;
+use super::topic::attribute;
 use super::{Migrate, Migration, Result, concurrently};
 use crate::commands::scope::check_complete;
 use crate::terminal::{CommandError, pluralize};
 
-/// Bits of a topic's permission.
-const READ_WRITE: i32 = 6;
-
 /// A topic's configuration, by broker name.
-type Layout = OrdMap<String, TopicConfig>;
+pub(super) type Layout = OrdMap<String, TopicConfig>;
 
 pub(super) struct Plan {
     /// Sorted by name.
     pub topics: Vec<TopicPlan>,
     pub groups: OrdMap<String, GroupConfig>,
-}
-
-pub(super) struct TopicPlan {
-    pub name: String,
-    pub source: Layout,
-    /// The layout once the missing parts are created.
-    pub destination: Layout,
-    /// The source's messages at the start of the run.
-    pub queues: Queues,
-    /// The destination's messages at that time.
-    existing: Queues,
-    /// The `BRIDGE_VIA` of the first message in each nonempty queue.
-    source_paths: Vec<String>,
-    destination_paths: Vec<String>,
+    group_settings: Vec<GroupPlan>,
 }
 
 impl Plan {
     /// Checks the brokers, and returns the names of the topics to migrate.
     pub(super) fn select(migration: &Migration, options: &Migrate, report: &mut Report<'_>) -> Result<OrdSet<String>> {
         check_brokers(migration, &options.expect, report)?;
-        select_topics(&migration.source, &options.topics)
+        select_topics(&migration.source, options)
     }
 
     pub(super) async fn new(
@@ -65,9 +47,11 @@ impl Plan {
         names: OrdSet<String>,
         report: &mut Report<'_>,
     ) -> Result<Self> {
-        let topics = concurrently(names.into_iter().map(|name| TopicPlan::new(migration, name))).await?;
-        let mut plan = Self { topics, groups: OrdMap::new() };
+        let is_quick = options.cutover || options.dry_run;
+        let topics = concurrently(names.into_iter().map(|name| TopicPlan::new(migration, name, is_quick))).await?;
+        let mut plan = Self::of_topics(topics);
         plan.select_groups(&migration.source, options.topics.is_empty(), report);
+        plan.group_settings = groups::plan(migration, &plan);
         for topic in &plan.topics {
             topic.check_settings(report);
             topic.check_messages(migration, &plan, report);
@@ -75,9 +59,19 @@ impl Plan {
             let row = TopicRow { queues, keeps_layout: topic.keeps_layout(), source, ..TopicRow::default() };
             report.topics.insert(topic.name.clone(), row);
         }
+        super::unreadable::check(migration, &plan, report).await?;
         super::settings::check(migration, &plan, report).await;
-        plan.check_groups(migration, report).await?;
+        groups::check(&plan.group_settings, report);
+        check_deleted(migration, report);
+        if migration.is_cutover {
+            plan.check_consumers(&migration.source, report).await?;
+        }
         Ok(plan)
+    }
+
+    /// Returns a plan without groups. `topics` must be sorted by name.
+    pub(super) fn of_topics(topics: Vec<TopicPlan>) -> Self {
+        Self { topics, groups: OrdMap::new(), group_settings: Vec::new() }
     }
 
     pub(super) fn has_topic(&self, name: &str) -> bool {
@@ -122,89 +116,65 @@ impl Plan {
         }
     }
 
-    async fn check_groups(&self, migration: &Migration, report: &mut Report<'_>) -> Result<()> {
-        let settings = |group: &GroupConfig| {
-            let attributes: OrdSet<_> = group.attributes.iter().cloned().collect();
-            (group.consume_enable, group.broadcast_enable, group.orderly, group.retry_max, attributes)
-        };
-        for name in self.groups.keys() {
-            let differs = |master: &Master| {
-                let wanted = self.group_on(&migration.source, &master.broker.name, name);
-                master.groups.get(name).is_some_and(|existing| settings(existing) != settings(wanted))
-            };
-            if migration.destination.masters.values().any(differs) {
-                report.warn(format!("group {name} has other settings at the destination, and keeps them"));
-            }
+    async fn check_consumers(&self, source: &Inventory, report: &mut Report<'_>) -> Result<()> {
+        if !source.subscriptions(PROXY_GROUP).await?.is_empty() {
+            let problem = "a proxy is connected to the source, so its consumers are unknown; stop it";
+            report.risk(Risk::Consumers, problem.into());
         }
-        if migration.is_cutover {
-            if !migration.source.subscriptions(PROXY_GROUP).await?.is_empty() {
-                report.risk(
-                    Risk::Consumers,
-                    "a proxy is connected to the source, so its consumers are unknown; stop it".into(),
-                );
-            }
-            let subscriptions =
-                concurrently(self.groups.keys().map(|name| migration.source.subscriptions(name))).await?;
-            for (name, topics) in self.groups.keys().zip(subscriptions) {
-                if topics.iter().any(|topic| self.has_topic(topic)) {
-                    report.risk(Risk::Consumers, format!("group {name} still has consumers at the source; stop them"));
-                }
+        let subscriptions = concurrently(self.groups.keys().map(|name| source.subscriptions(name))).await?;
+        for (name, topics) in self.groups.keys().zip(subscriptions) {
+            if topics.iter().any(|topic| self.has_topic(topic)) {
+                report.risk(Risk::Consumers, format!("group {name} still has consumers at the source; stop them"));
             }
         }
         Ok(())
     }
 
-    /// Returns a group's settings for a destination broker, preferably from the source broker with the same name.
-    fn group_on<'a>(&'a self, source: &'a Inventory, broker: &str, group: &str) -> &'a GroupConfig {
-        source.masters.get(broker).and_then(|master| master.groups.get(group)).unwrap_or(&self.groups[group])
+    /// Returns the source's settings of the topics and groups that follow it, before [`Self::apply`] or after it.
+    pub(super) fn followed(&self, Migration { destination, saved, .. }: &Migration, is_applied: bool) -> Followed {
+        let mut followed = saved.followed.clone();
+        for TopicPlan { name, wanted, destination: layout, .. } in &self.topics {
+            for (broker, config) in wanted.iter().filter(|(broker, _)| layout.contains_key(*broker)) {
+                let is_new = !destination.masters[broker].topics.contains_key(name);
+                if is_new || is_applied && baseline(&followed.topics, name, broker).is_some() {
+                    set_baseline(&mut followed.topics, name, broker, topic_settings(config));
+                }
+            }
+        }
+        for GroupPlan { name, broker, is_new, source, .. } in &self.group_settings {
+            if *is_new || is_applied && baseline(&followed.groups, name, broker).is_some() {
+                set_baseline(&mut followed.groups, name, broker, source.clone());
+            }
+        }
+        followed
     }
 
-    /// Creates the topics and groups that the destination lacks.
-    pub(super) async fn create(&self, Migration { source, destination, .. }: &Migration) -> Result<()> {
+    /// Creates the topics and groups that the destination lacks, and changes those that follow the source.
+    pub(super) async fn apply(&self, destination: &Inventory) -> Result<()> {
         eprint_line!(
             "Preparing {} and {}.",
             pluralize(self.topics.len(), "topic"),
             pluralize(self.groups.len(), "group")
         );
-        let cluster = &destination.cluster;
-        let is_selected = |group: &str, topic: &str| self.groups.contains_key(group) && self.has_topic(topic);
-        for (name, master) in &destination.masters {
-            let broker = &master.broker;
-            let topics = self.topics.iter().filter_map(|topic| topic.destination.get(name));
-            let topics = topics.filter(|config| !master.topics.contains_key(&config.name)).cloned();
-            concurrently(
-                topics.map(async |config| Ok(cluster.request(broker, &Request::UpdateTopic { config }).await?)),
-            )
-            .await?;
-            let groups = self.groups.keys().filter(|group| !master.groups.contains_key(*group));
-            let groups = groups.map(|group| self.group_on(source, name, group));
-            concurrently(groups.map(async |config| Ok(cluster.put_group(broker, None, config).await?))).await?;
-
-            let modes: OrdMap<_, _> = source.masters.values().flat_map(|master| &master.modes.modes).collect();
-            for (key @ (topic, group), mode) in modes {
-                if is_selected(group, topic) && !master.modes.modes.contains_key(key) {
-                    let mode = RequestMode { topic: topic.clone(), group: group.clone(), mode: *mode }.encode();
-                    cluster.request(broker, &Request::Pop(Pop::SetMode { mode: Body(&mode) })).await?;
-                }
-            }
-            let forbidden: OrdSet<_> = source.masters.values().flat_map(|master| &master.forbidden).collect();
-            for (group, topic) in forbidden {
-                if is_selected(group, topic) && !master.groups.contains_key(group) {
-                    let request = Request::Group(Group::Forbidden { group, topic, readable: Some(false) });
-                    cluster.request(broker, &request).await?;
-                }
-            }
-        }
+        let Inventory { cluster, masters, .. } = destination;
+        let updates = self.topics.iter().flat_map(|topic| &topic.destination).filter_map(|(broker, after)| {
+            let (master, after) = (&masters[broker], after.clone());
+            let (broker, before) = (master.broker.clone(), master.topics.get(&after.name).cloned());
+            (before.as_ref() != Some(&after)).then(|| TopicUpdate { broker, before, after, removed_queues: Vec::new() })
+        });
+        concurrently(updates.map(async |update| Ok(cluster.update_topic(vec![update]).await))).await?;
+        check_complete(cluster)?;
+        concurrently(self.group_settings.iter().map(|group| group.apply(cluster, &masters[&group.broker]))).await?;
         Ok(())
     }
 
     /// Records the source's brokers as replaced, so that edges continue at the destination without repeating messages.
-    pub(super) async fn replace_brokers(&self, Migration { source, destination, .. }: &Migration) -> Result<()> {
+    pub(super) async fn replace_brokers(&self, Migration { source, destination, saved, .. }: &Migration) -> Result<()> {
         let now = Clock::default().now().wall;
         // A later run must not declare the brokers replaced again, because edges may use their successors by then.
         let topics = self.topics.iter().filter(|topic| {
             topic.destination.values().any(|config| attribute(&config.attributes, REPLACED_BROKERS).is_none())
-                || topic.destination_paths.is_empty()
+                || !saved.topics.contains_key(&topic.name) && topic.existing.values().all(|it| it.start >= it.end)
         });
         let changes = topics.map(async |TopicPlan { name, .. }| {
             let entries = source.cluster.brokers_to_replace(name, now).await;
@@ -266,125 +236,19 @@ impl Plan {
     }
 }
 
-impl TopicPlan {
-    async fn new(migration: &Migration, name: String) -> Result<Self> {
-        let (source, mut destination) = (migration.source.layout(&name), migration.destination.layout(&name));
-        for (side, layout) in [("source", &source), ("destination", &destination)] {
-            if layout.values().any(|config| config.perm & READ == 0 || config.read_queues < config.write_queues.max(1))
-            {
-                return Err(CommandError::Failed(format!(
-                    "topic {name} has unreadable queues at the {side}; make them readable, or select other topics with --topic"
-                )));
-            }
-        }
-        let (queues, existing) =
-            (migration.source.queues(&source).await?, migration.destination.queues(&destination).await?);
-        let source_paths = first_paths(&migration.source, &name, &queues).await?;
-        let destination_paths = first_paths(&migration.destination, &name, &existing).await?;
-        // An earlier run may have been interrupted, or may have missed a source broker that was down.
-        let wanted = place(migration, &source);
-        let is_part = |(broker, config): (&String, &TopicConfig)| {
-            wanted.get(broker).is_some_and(|wanted| wanted.read_queues == config.read_queues)
-        };
-        if destination.iter().all(is_part) {
-            destination = wanted.into_iter().chain(destination).collect();
-        }
-        Ok(Self { name, source, destination, queues, existing, source_paths, destination_paths })
-    }
-
-    /// Returns whether a producer finds the same list of queues in both clusters, apart from the broker names.
-    pub(super) fn keeps_layout(&self) -> bool {
-        self.source.len() == self.destination.len()
-            && self.source.values().zip(self.destination.values()).all(|(old, new)| {
-                old.read_queues == new.read_queues && [old.read_queues, old.write_queues].contains(&new.write_queues)
-            })
-    }
-
-    /// Returns the offsets of each source queue with its destination queue, if the layout is the same.
-    fn pairs(&self) -> impl Iterator<Item = (&Range<i64>, QueueId)> {
-        let brokers: OrdMap<_, _> =
-            self.source.keys().zip(self.destination.keys()).filter(|_| self.keeps_layout()).collect();
-        self.queues
-            .iter()
-            .filter_map(move |((broker, id), stored)| Some((stored, ((*brokers.get(broker)?).clone(), *id))))
-    }
-
-    fn check_settings(&self, report: &mut Report<'_>) {
-        let Self { name, source, destination, .. } = self;
-        let mut unsupported: OrdSet<_> = Mapping::parse(name).err().map(|error| error.0).into_iter().collect();
-        for (key, supported) in [("queue.type", "SimpleCQ"), ("cleanup.policy", "DELETE")] {
-            let values = values(source, key).into_iter().filter(|value| *value != supported);
-            unsupported.extend(values.map(|value| format!("Skylark does not support {key}={value}")));
-        }
-        unsupported.extend((self.queues.len() > MAX_LANES).then(|| format!("it has more than {MAX_LANES} queues")));
-        for reason in unsupported {
-            report.error(format!("cannot migrate topic {name}: {reason}; select other topics with --topic"));
-        }
-        let types = |layout| -> OrdSet<_> {
-            values(layout, "message.type").into_iter().filter(|it| !["NORMAL", "UNSPECIFIED"].contains(it)).collect()
-        };
-        if types(source) != types(destination) {
-            report
-                .error(format!("topic {name} has another message.type at the destination; change or delete it there"));
-        }
-        if !is_writable(destination) {
-            report.error(format!("topic {name} is read-only at the destination; give it write permission"));
-        } else if !is_writable(source) {
-            report.warn(format!("topic {name} is read-only at the source, but writable at the destination"));
-        }
-        if has_lite_topics(source) && destination.len() > 1 && !self.keeps_layout() {
-            report.error(format!(
-                "the lite topics of {name} would be split over several brokers; delete the topic at the destination"
-            ));
-        }
-    }
-
-    fn check_messages(&self, migration: &Migration, plan: &Plan, report: &mut Report<'_>) {
-        let (name, bridge) = (&self.name, &migration.name);
-        if self.source_paths.iter().any(|path| path.split(',').any(|hop| hop == bridge)) {
-            report.error(format!("topic {name} came to the source in a migration named {bridge}; pass another --name"));
-        }
-        // After a cutover, applications write the first message of a queue that had nothing to copy.
-        let writers: OrdSet<_> = self.destination_paths.iter().filter_map(|path| path.rsplit(',').next()).collect();
-        if let Some(writer) = writers.last().filter(|_| !writers.contains(&**bridge) && !self.source_paths.is_empty()) {
-            let resume = format!("if an earlier run copied them, use its access key and --name {writer}; otherwise, ");
-            let resume = if writer.is_empty() { "" } else { &resume };
-            let problem =
-                format!("topic {name} already has messages at the destination; {resume}start with an empty topic");
-            report.risk(Risk::Existing, problem);
-        }
-        let is_shifted = |(stored, to): (&Range<i64>, QueueId)| {
-            self.existing
-                .get(&to)
-                .is_some_and(|it| it.end > 0 && (it.end < stored.start || it.is_empty() && it.end != stored.start))
-        };
-        if !self.keeps_layout() || self.source.keys().ne(self.destination.keys()) || self.pairs().any(is_shifted) {
-            report.renumbered.insert(name.clone());
-        }
-        if !self.keeps_layout() {
-            self.check_order(migration, plan, report);
-        }
-    }
-
-    /// Reports that a key's new messages can go to another queue than its copies.
-    pub(super) fn check_order(&self, migration: &Migration, plan: &Plan, report: &mut Report<'_>) {
-        let groups = migration.source.offsets.get(&self.name).into_iter().flatten();
-        let has_backlog = groups.filter(|(group, _)| plan.groups.contains_key(*group)).any(|(_, committed)| {
-            self.queues.iter().any(|(queue, stored)| stored.start.max(*committed.get(queue).unwrap_or(&0)) < stored.end)
-        });
-        let describe = |layout: &Layout| {
-            let brokers = layout.iter().map(|(broker, config)| format!("{} on {broker}", config.write_queues));
-            brokers.collect::<Vec<_>>().join(", ")
-        };
-        let problem = format!(
-            "topic {} changes its queues ({} to {}), so a key's new messages can overtake its backlog; let the consumers finish at the source",
-            self.name,
-            describe(&self.source),
-            describe(&self.destination)
-        );
-        if has_backlog || !migration.is_cutover {
-            report.cutover_risk(Risk::Reorder, problem);
-        }
+/// Warns of the topics and groups that an earlier run has created, and that the source no longer has.
+fn check_deleted(Migration { source, destination, saved, .. }: &Migration, report: &mut Report<'_>) {
+    let has_topic = |cluster: &Inventory, name: &str| cluster.masters.values().any(|it| it.topics.contains_key(name));
+    let has_group = |cluster: &Inventory, name: &str| {
+        cluster.masters.values().any(|it| it.groups.contains_key(name))
+            || cluster.offsets.values().any(|groups| groups.contains_key(name))
+    };
+    let topics = saved.followed.topics.keys().filter(|name| !has_topic(source, name) && has_topic(destination, name));
+    let groups = saved.followed.groups.keys().filter(|name| !has_group(source, name) && has_group(destination, name));
+    for (kind, name) in topics.map(|name| ("topic", name)).chain(groups.map(|name| ("group", name))) {
+        report.warn(format!(
+            "the source no longer has {kind} {name}, which an earlier run created; remove it with `skylark {kind} delete {name}`"
+        ));
     }
 }
 
@@ -423,7 +287,7 @@ fn check_brokers(migration: &Migration, expected: &[String], report: &mut Report
     Ok(())
 }
 
-fn select_topics(source: &Inventory, selected: &[String]) -> Result<OrdSet<String>> {
+fn select_topics(source: &Inventory, Migrate { topics: selected, exclude, .. }: &Migrate) -> Result<OrdSet<String>> {
     let brokers = source.masters.iter().map(|(name, master)| BrokerData {
         cluster: master.property("brokerClusterName").into(),
         name: name.clone(),
@@ -432,60 +296,17 @@ fn select_topics(source: &Inventory, selected: &[String]) -> Result<OrdSet<Strin
     let brokers: Vec<_> = brokers.collect();
     let mut names: OrdSet<_> = source.masters.values().flat_map(|master| master.topics.keys().cloned()).collect();
     names.retain(|name| !is_system_topic(name, &brokers) && !name.starts_with("RMQ_SYS_") && !is_light(name));
-    if let Some(name) = selected.iter().find(|name| !names.contains(*name)) {
-        return Err(CommandError::Failed(format!("the source has no application topic {name}; check --topic")));
+    for (flag, listed) in [("--topic", selected), ("--exclude", exclude)] {
+        if let Some(name) = listed.iter().find(|name| !names.contains(*name)) {
+            return Err(CommandError::Failed(format!("the source has no application topic {name}; check {flag}")));
+        }
     }
-    names.retain(|name| selected.is_empty() || selected.contains(name));
     if names.is_empty() {
         return Err(CommandError::Failed("the source has no application topics; check --from".into()));
     }
+    names.retain(|name| (selected.is_empty() || selected.contains(name)) && !exclude.contains(name));
+    if names.is_empty() {
+        return Err(CommandError::Failed("no topic is left to migrate; check --exclude".into()));
+    }
     Ok(names)
-}
-
-/// Returns the layout of a new destination topic, on the brokers with the same names if they all exist.
-fn place(Migration { source, destination, .. }: &Migration, layout: &Layout) -> Layout {
-    let mut brokers: OrdSet<_> = layout.keys().collect();
-    if brokers.iter().any(|name| !destination.masters.contains_key(*name)) {
-        let first = source.masters.keys().position(|name| layout.contains_key(name)).unwrap_or(0);
-        brokers = destination.masters.keys().cycle().skip(first).take(layout.len()).collect();
-    }
-    // All lite topics of a parent must arrive on one broker.
-    let needs_one =
-        values(layout, "message.type").contains("LITE") || has_lite_topics(layout) && brokers.len() < layout.len();
-    let configs = layout.values().take(if needs_one { 1 } else { brokers.len() }).map(|old| {
-        let mut new = TopicConfig { write_queues: old.read_queues, perm: old.perm | READ_WRITE, ..old.clone() };
-        new.attributes.retain(|(key, value)| !is_state_attribute(key, value));
-        new
-    });
-    brokers.into_iter().cloned().zip(configs).collect()
-}
-
-async fn first_paths(inventory: &Inventory, topic: &str, queues: &Queues) -> Result<Vec<String>> {
-    let mut paths = Vec::new();
-    for (queue, offsets) in queues {
-        let first = offsets.start..offsets.end.min(offsets.start + 1);
-        let scan = inventory.scan(topic, queue, first, |record| {
-            let get = |name| properties::get(record.properties, name);
-            paths.push(get(BRIDGE_VIA).or_else(|| get(MIGRATED_BY)).unwrap_or_default().to_owned());
-        });
-        scan.await?;
-    }
-    Ok(paths)
-}
-
-fn is_writable(layout: &Layout) -> bool {
-    layout.values().all(|config| config.perm & READ_WRITE == READ_WRITE && config.write_queues > 0)
-}
-
-fn has_lite_topics(layout: &Layout) -> bool {
-    !values(layout, LITE_SINCE).is_empty() || values(layout, "message.type").contains("LITE")
-}
-
-/// Returns the values that an attribute has on the brokers.
-fn values<'a>(layout: &'a Layout, key: &str) -> OrdSet<&'a str> {
-    layout.values().filter_map(|config| attribute(&config.attributes, key)).collect()
-}
-
-fn attribute<'a>(attributes: &'a [(String, String)], key: &str) -> Option<&'a str> {
-    attributes.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str())
 }

@@ -2,6 +2,8 @@
 //!
 //! Invariant: the exit code is 0, and `complete` is `true` in JSON, only if the report has no errors.
 
+use std::time::Duration;
+
 use clap::ValueEnum;
 use serde_json::{Value, json};
 use skylark_core::ordered::{OrdMap, OrdSet};
@@ -9,6 +11,7 @@ use skylark_core::ordered::{OrdMap, OrdSet};
 use super::index::Span;
 use super::inventory::QueueId;
 use super::{Migrate, Result};
+use crate::args::delivery::format_duration;
 use crate::terminal::table::{Cell, Table};
 use crate::terminal::{CommandError, escape, pluralize, print_line};
 
@@ -29,6 +32,7 @@ pub(super) enum Risk {
     Transactions,
     DelayLevels,
     Unknown,
+    Unreadable,
 }
 
 pub(super) struct Report<'a> {
@@ -36,7 +40,7 @@ pub(super) struct Report<'a> {
     name: String,
     pub topics: OrdMap<String, TopicRow>,
     pub groups: Vec<String>,
-    /// The result of a cutover, by group and topic.
+    /// The result of a cutover or of its dry run, by group and topic.
     pub offsets: OrdMap<(String, String), OffsetRow>,
     /// The pending messages at the source, by kind and then by topic or group.
     pub pending: OrdMap<String, OrdMap<String, u64>>,
@@ -49,6 +53,10 @@ pub(super) struct Report<'a> {
     pub mapping: Vec<MappingRow>,
     /// The number of messages that this run has copied.
     pub copied: u64,
+    /// The number of messages that this run has read for its checks.
+    pub inspected: u64,
+    /// After a dry run, the number of messages without a copy, and the duration of a cutover if it can be estimated.
+    pub estimate: Option<(u64, Option<Duration>)>,
     warnings: Vec<String>,
     errors: Vec<String>,
 }
@@ -100,6 +108,8 @@ impl<'a> Report<'a> {
             renumbered: OrdSet::new(),
             mapping: Vec::new(),
             copied: 0,
+            inspected: 0,
+            estimate: None,
             warnings: Vec::new(),
             errors: Vec::new(),
         }
@@ -107,6 +117,10 @@ impl<'a> Report<'a> {
 
     pub(super) fn allows(&self, risk: Risk) -> bool {
         self.options.allow.contains(&risk)
+    }
+
+    pub(super) const fn skips_existing(&self) -> bool {
+        self.options.skip_existing
     }
 
     /// Records a problem that fails only a cutover.
@@ -181,7 +195,25 @@ impl<'a> Report<'a> {
             "topics": topics.collect::<Value>(), "groups": self.groups, "offsets": offsets.collect::<Value>(),
             "pending": pending.collect::<Value>(), "warnings": self.warnings, "errors": self.errors, "complete": !self.has_errors(),
             "moved": self.moved, "unknown": Vec::from_iter(&self.unknown), "mapping": mapping.collect::<Value>(),
+            "inspected": self.inspected, "uncopied": self.estimate.map(|(messages, _)| messages), "downtimeSeconds": self.downtime_seconds(),
         })
+    }
+
+    fn downtime_seconds(&self) -> Option<u64> {
+        Some(self.estimate?.1?.as_secs() + 1)
+    }
+
+    fn print_estimate(&self) {
+        let Some((messages, _)) = self.estimate else { return };
+        let duration = self.downtime_seconds().map_or_else(
+            || "Its duration is unknown until a run has copied more.".into(),
+            |seconds| {
+                // Longer times are rounded up to minutes.
+                let seconds = if seconds > 120 { seconds.next_multiple_of(60) } else { seconds };
+                format!("It would take about {}.", format_duration(seconds * 1000))
+            },
+        );
+        print_line(&format!("\nA cutover now would copy {}. {duration}", pluralize(messages, "message")));
     }
 
     fn print_pending(&self) {
@@ -231,6 +263,7 @@ impl<'a> Report<'a> {
         offsets.print_section();
         self.print_pending();
         self.print_mapping();
+        self.print_estimate();
         if self.has_errors() {
             return;
         }

@@ -37,6 +37,13 @@ pub(super) async fn check(Migration { source, destination, .. }: &Migration, pla
     for (name, master) in &destination.masters {
         // A broker with a source broker's name takes only that broker's place.
         let sources = source.masters.iter().filter(|(old, _)| *old == name || !destination.masters.contains_key(*old));
+        let tier_hours = sources.clone().filter_map(|(_, old)| tier_retention(|key| old.property(key))).max();
+        if let Some((old, new)) = tier_hours.zip(master.number("fileReservedTime")).filter(|(old, new)| new < old) {
+            let old = if old == u64::MAX { "forever".into() } else { format!("for {old} hours") };
+            report.warn(format!(
+                "destination broker {name} has fileReservedTime={new}, but the source's tiered storage keeps messages {old}; raise that value, or give the topics a retention of their own"
+            ));
+        }
         for (key, value, risk) in
             sources.flat_map(|(_, old)| differences(old, master, &used_levels)).collect::<OrdSet<_>>()
         {
@@ -55,6 +62,15 @@ pub(super) async fn check(Migration { source, destination, .. }: &Migration, pla
             }
         }
     }
+}
+
+/// Returns the hours for which the tiered storage of Apache's broker keeps messages, if the broker uses it.
+fn tier_retention<'a>(setting: impl Fn(&str) -> &'a str) -> Option<u64> {
+    if !setting("messageStorePlugIn").contains("TieredMessageStore") || setting("tieredStorageLevel") == "DISABLE" {
+        return None;
+    }
+    let is_unlimited = setting("tieredStoreDeleteFileEnable") == "false";
+    if is_unlimited { Some(u64::MAX) } else { setting("tieredStoreFileReservedTime").parse().ok() }
 }
 
 fn levels(master: &Master) -> DelayLevels {
@@ -101,7 +117,8 @@ fn needs(master: &Master, plan: &Plan, has_user: bool) -> [(&'static str, usize)
     let own = || plan.topics.iter().filter(|topic| topic.destination.contains_key(&master.broker.name));
     // Every master stores each queue's placement and each topic's brokers, besides the lanes of its own copies.
     let placements: usize = plan.topics.iter().map(|topic| 1 + topic.queues.len()).sum();
-    let lanes = 1 + placements + own().map(|topic| topic.queues.len().div_ceil(topic.destination.len())).sum::<usize>();
+    // The bridge's store ID and the saved state take one lane each.
+    let lanes = 2 + placements + own().map(|topic| topic.queues.len().div_ceil(topic.destination.len())).sum::<usize>();
     let total = |existing: usize, new: usize| if new == 0 { 0 } else { existing + new };
     [
         ("maxDurableLanes", lanes),
@@ -119,4 +136,21 @@ fn needs(master: &Master, plan: &Plan, has_user: bool) -> [(&'static str, usize)
             ),
         ),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_retention_of_tiered_storage_counts_only_if_it_is_used() {
+        let hours = |text: &'static str| {
+            let settings = || text.split(' ').chain(["tieredStoreFileReservedTime=720"]);
+            tier_retention(|key| settings().find_map(|it| it.strip_prefix(key)?.strip_prefix('=')).unwrap_or_default())
+        };
+        assert_eq!(hours("messageStorePlugIn=org.apache.rocketmq.tieredstore.TieredMessageStore"), Some(720));
+        assert_eq!(hours("messageStorePlugIn=TieredMessageStore tieredStoreDeleteFileEnable=false"), Some(u64::MAX));
+        assert_eq!(hours("messageStorePlugIn=TieredMessageStore tieredStorageLevel=DISABLE"), None);
+        assert_eq!(hours("messageStorePlugIn="), None);
+    }
 }

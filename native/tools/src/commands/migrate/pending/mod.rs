@@ -9,7 +9,10 @@
 
 mod moved;
 mod read;
+mod timer_scan;
 mod transfer;
+
+use std::collections::BTreeMap;
 
 use skylark_admin::operator::DLQ_PREFIX;
 use skylark_bridge::identity;
@@ -18,6 +21,7 @@ use skylark_core::wire::names::RETRY_PREFIX;
 use skylark_core::wire::request::QueueRef;
 
 pub(super) use self::moved::Moved;
+pub(super) use self::timer_scan::TimerScan;
 pub(super) use self::transfer::MIGRATED_BY;
 use super::Result;
 use super::copy::Lanes;
@@ -44,6 +48,8 @@ pub(super) struct Pending {
     readers: OrdMap<String, read::Progress>,
     /// The reasons why a kind of message may be incomplete.
     unknown: OrdSet<(Risk, String)>,
+    /// The last scan of each broker's timer topic: that of an earlier run, until this run has read the topic.
+    pub timer_scans: BTreeMap<String, TimerScan>,
 }
 
 /// The queue in which messages are stored, and the one that they are for.
@@ -102,6 +108,10 @@ impl Route {
 }
 
 impl Pending {
+    pub(super) fn new(timer_scans: BTreeMap<String, TimerScan>) -> Self {
+        Self { timer_scans, ..Self::default() }
+    }
+
     /// Reads the source again, and fails the cutover if a producer has sent to a migrated topic since the run began.
     pub(super) async fn check_producers(
         &mut self,
@@ -116,10 +126,14 @@ impl Pending {
             plan.has_topic(&route.target) && entries.iter().any(|it| !known.contains(&it.identity))
         });
         let mut active: OrdSet<_> = routes.map(|(route, _)| &route.target).collect();
-        let current = super::concurrently(plan.topics.iter().map(|topic| source.queues(&topic.source))).await?;
+        let current = super::concurrently(plan.topics.iter().map(|topic| source.stamps(&topic.source))).await?;
         for (topic, current) in plan.topics.iter().zip(current) {
             for (queue, stored) in &current {
-                let new = topic.queues.get(queue).map_or(stored.start, |planned| planned.end)..stored.end;
+                let new = topic.stamps.get(queue).map_or(stored.start, |planned| planned.end)..stored.end;
+                if !topic.is_readable(queue) {
+                    active.extend((!new.is_empty()).then_some(&topic.name));
+                    continue;
+                }
                 // More new messages than pending ones cannot all be deliveries.
                 let new = new.start..new.end.min(new.start + (known.len() + moved.delayed.len()) as i64 + 1);
                 let scan = source.scan(&topic.name, queue, new, |record| {

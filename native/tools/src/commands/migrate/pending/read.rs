@@ -16,7 +16,7 @@ use skylark_core::wire::request::{Admin, Request};
 use skylark_file_store::apache_pops::{self, Pop, REVIVE_GROUP, REVIVE_PREFIX};
 use skylark_store::timer::TimerCheckpoint;
 
-use super::{Entry, HALF_TOPIC, Pending, Route, State};
+use super::{Entry, HALF_TOPIC, Pending, Route, State, TimerScan};
 use crate::commands::migrate::Result;
 use crate::commands::migrate::inventory::{Inventory, Master};
 use crate::commands::migrate::report::Risk;
@@ -221,20 +221,38 @@ impl Reader<'_> {
             self.source.cluster.request(&self.master.broker, &Request::Admin(Admin::TimerCheckPoint)).await?;
         let invalid =
             || CommandError::Failed(format!("broker {} has an invalid timer checkpoint", self.master.broker.name));
+        let (source, name, is_first) = (self.source, &self.master.broker.name, self.progress.timers.is_none());
         let checkpoint =
             *self.progress.timers.get_or_insert(TimerCheckpoint::decode(&response.body).ok_or_else(invalid)?);
-        let scan = self.scan(TIMER_TOPIC, 0, 0, |reader, record| {
-            let Some(due) = apache_pops::pending_deadline(record, &checkpoint) else { return };
-            let key = |name: Option<String>| hash((name, slot_of(due.out_ms)));
-            match recall_target(record.properties) {
-                None if real_topic(record).starts_with(REVIVE_PREFIX) => reader.add_pop_event(record),
-                None => {
-                    reader.add(record, State::Delayed, real_topic(record), due.at, key(recall_key(record.properties)));
-                }
-                target => _ = reader.progress.canceled.insert(key(target)),
-            }
-        });
-        scan.await
+        let queue = (name.clone(), 0);
+        let mut earlier = self.pending.timer_scans.get(name).filter(|_| is_first).cloned().unwrap_or_default();
+        let stored = source.bounds(TIMER_TOPIC, &queue).await?;
+        if !source.continues(TIMER_TOPIC, &queue, earlier.read, &stored).await? {
+            earlier = TimerScan::default();
+        }
+        let mut scan = TimerScan::after(earlier.read);
+        for offsets in earlier.pending(checkpoint) {
+            let offsets = offsets.start.max(stored.start)..offsets.end;
+            source.scan(TIMER_TOPIC, &queue, offsets, |record| self.add_timer(record, &checkpoint, &mut scan)).await?;
+        }
+        self.scan(TIMER_TOPIC, 0, earlier.read.end, |reader, record| reader.add_timer(record, &checkpoint, &mut scan))
+            .await?;
+        if is_first {
+            self.pending.timer_scans.insert(name.clone(), scan);
+        }
+        Ok(())
+    }
+
+    fn add_timer(&mut self, record: &Record<'_>, checkpoint: &TimerCheckpoint, scan: &mut TimerScan) {
+        let due = apache_pops::pending_deadline(record, checkpoint);
+        scan.add(record, due.map(|due| due.out_ms));
+        let Some(due) = due else { return };
+        let key = |name: Option<String>| hash((name, slot_of(due.out_ms)));
+        match recall_target(record.properties) {
+            None if real_topic(record).starts_with(REVIVE_PREFIX) => self.add_pop_event(record),
+            None => self.add(record, State::Delayed, real_topic(record), due.at, key(recall_key(record.properties))),
+            target => _ = self.progress.canceled.insert(key(target)),
+        }
     }
 
     fn add_pop_event(&mut self, record: &Record<'_>) {
