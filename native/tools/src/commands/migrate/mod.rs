@@ -258,7 +258,9 @@ impl Migration {
         report: &mut Report<'_>,
     ) -> Result<(Vec<TopicIndex<'a>>, Lanes)> {
         let mut indexes = concurrently(plan.topics.iter().map(|topic| TopicIndex::read(self, topic))).await?;
-        indexes.iter().for_each(|index| index.check_expired(report));
+        for index in &indexes {
+            index.check_expired(report);
+        }
         let changed = Plan::of_topics(indexes.iter().filter_map(TopicIndex::changed_part).collect());
         let started = Instant::now();
         let bridged = copy::run(self, &changed, moved, report).await?;

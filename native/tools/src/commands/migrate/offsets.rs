@@ -89,7 +89,9 @@ pub(super) async fn translate<'a>(
     let mut obstacles = OrdMap::<_, Vec<_>>::new();
     for (number, batch) in subscriptions.chunks(PROGRESS_STEP).enumerate() {
         let (done, total) = (number * PROGRESS_STEP, subscriptions.len());
-        source.print_progress(|| format!("Translating the consumer offsets: {done} of {total} done."));
+        if done > 0 {
+            source.print_progress(|| format!("Translating the consumer offsets: {done} of {total} done."));
+        }
         let translations = concurrently(batch.iter().map(|it| it.translate(migration, &current))).await?;
         for (&Subscription { index, group, topic, .. }, translation) in batch.iter().zip(translations) {
             if migration.is_cutover {
@@ -173,7 +175,9 @@ async fn check_consumers(
 pub(super) async fn commit(destination: &Inventory, commits: &[Commit<'_>]) -> Result<()> {
     for (number, batch) in commits.chunks(PROGRESS_STEP).enumerate() {
         let (done, total) = (number * PROGRESS_STEP, commits.len());
-        destination.print_progress(|| format!("Setting the consumer offsets: {done} of {total} done."));
+        if done > 0 {
+            destination.print_progress(|| format!("Setting the consumer offsets: {done} of {total} done."));
+        }
         let requests = batch.iter().map(async |Commit { group, topic, queue: (broker, queue_id), offset, .. }| {
             let queue = QueueRef { topic, queue_id: *queue_id };
             let request = Request::UpdateOffset { group, queue, offset: *offset, last_read: None };

@@ -57,7 +57,9 @@ impl TimerScan {
         self.push((offset, offset + 1, out_ms));
         while self.ranges.len() > MAX_RANGES {
             self.coarseness += 1;
-            std::mem::take(&mut self.ranges).into_iter().for_each(|range| self.push(range));
+            for range in std::mem::take(&mut self.ranges) {
+                self.push(range);
+            }
         }
     }
 
