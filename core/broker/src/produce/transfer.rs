@@ -55,7 +55,7 @@ impl<S: Store> Broker<S> {
         )))
     }
 
-    /// Returns whether retention can make room for `len` bytes at `maxLogBytes` out of the records of deleted topics.
+    /// Returns whether retention can free `len` bytes at `maxLogBytes` by dropping only the records of deleted topics.
     fn can_free_without_loss(&mut self, len: usize) -> bool {
         if self.log.is_counting_sizes() {
             return false;
@@ -65,10 +65,10 @@ impl<S: Store> Broker<S> {
             let own = topics.after(None).filter(|topic| !self.is_system_topic(&topic.config.name));
             own.map(|topic| log.topic_bytes_in(topic.key, log.start()..end)).sum()
         };
-        // Once a topic has a retention, the others' records are copied too if that frees a large part of the log.
+        // A broker that keeps records copies those of every topic if that frees a large part of the log.
         let is_mostly_dead = || live_bytes(log.end()) + 2 * log.segment_size() <= log.size() / 2;
         live_bytes(log.start_for_append(len).max(log.start().plus(log.segment_size()))) == 0
-            || topics.has_retentions() && self.replicas_can_keep() && is_mostly_dead()
+            || topics.has_retentions() && !log.kept().is_empty() && is_mostly_dead()
     }
 
     /// Admits a send whose `messages`, given by their properties, have [`TIMES`]. Returns the times to store.
