@@ -66,8 +66,9 @@ impl<S: Store> Broker<S> {
             if from.max(run.old_start) >= run.limit {
                 continue;
             }
-            while let Some(last) = parts.next_if(|last| last.len < SMALL_PART_BYTES && u64::from(last.len) <= 2 * bytes)
-            {
+            // A merge would drop a part's corrupt records, and replace the intact copies of the replicas.
+            let can_merge = |id: &PartId| id.len < SMALL_PART_BYTES && !self.log.kept().corrupt.contains_key(id);
+            while let Some(last) = parts.next_if(|last| can_merge(last) && u64::from(last.len) <= 2 * bytes) {
                 (from, bytes) = (from.min(last.from), bytes + u64::from(last.len));
             }
             topics.push((topic.clone(), from));
