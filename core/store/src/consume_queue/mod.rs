@@ -147,9 +147,9 @@ impl Queue {
         self.recent_from = to;
     }
 
-    /// Returns the first readable offset.
+    /// Returns the first readable offset. A deleted topic's last messages can become visible after the deletion.
     fn first(&self) -> QueueOffset {
-        self.kept_min.map_or(self.min, |kept| kept.max(self.deleted_end).min(self.min))
+        self.kept_min.map_or(self.min, |kept| kept.min(self.min)).max(self.deleted_end.min(self.max()))
     }
 
     fn max(&self) -> QueueOffset {

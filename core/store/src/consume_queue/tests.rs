@@ -50,6 +50,19 @@ fn failed_save_is_retried_and_duplicate_push_is_ignored() {
 }
 
 #[test]
+fn deletion_hides_entries_that_become_visible_afterward() {
+    let mut queues = ConsumeQueues::new(true);
+    let topic = queues.intern("T");
+    queues.assign(topic, 0, 2);
+    queues.push(topic, 0, 0, unit(0));
+    queues.hide(topic, 0, 2);
+    assert_eq!(queues.range(topic, 0), 1..1);
+    queues.push(topic, 0, 1, unit(1));
+    queues.push(topic, 0, 2, unit(2));
+    assert_eq!(queues.range(topic, 0), 2..3);
+}
+
+#[test]
 fn empty_queue_advances_to_offset_of_another_broker() {
     // This test covers guarantee ORD-1.
     let mut queues = ConsumeQueues::new(true);
