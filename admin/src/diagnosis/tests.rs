@@ -60,10 +60,14 @@ fn corrupt_kept_messages_are_not_blamed_on_the_log() {
 
 #[test]
 fn a_store_plugin_is_reported_only_where_it_is_not_loaded() {
-    let with = |values| problems(vec![broker(0, values, json!(null))]);
-    assert_eq!(with("brokerVersionDesc=Skylark messageStorePlugIn=Tiered"), (Health::Healthy, vec!["store-plugin"]));
-    assert_eq!(with("brokerVersionDesc=Skylark messageStorePlugIn="), (Health::Healthy, vec![]));
-    assert_eq!(with("brokerVersionDesc=V5_3_3 messageStorePlugIn=Tiered"), (Health::Healthy, vec![]));
+    let is_noted = |values| {
+        let diagnosis = diagnose(&survey(vec![broker(0, values, json!(null))]));
+        assert_eq!(diagnosis.health, Health::Healthy);
+        diagnosis.notes.iter().any(|note| note.kind == "store-plugin")
+    };
+    assert!(is_noted("brokerVersionDesc=Skylark messageStorePlugIn=Tiered"));
+    assert!(!is_noted("brokerVersionDesc=Skylark messageStorePlugIn="));
+    assert!(!is_noted("brokerVersionDesc=V5_3_3 messageStorePlugIn=Tiered"));
 }
 
 #[test]

@@ -101,8 +101,8 @@ fn a_shorter_retention_names_its_cost_and_can_be_undone() {
     cli.text("produce audit 1 2 3");
     overwrite_log(cluster.node(0));
     let undo = "skylark topic update 'audit' --retention forever";
-    for flag in ["--dry-run", ""] {
-        let text = warnings(cli, &format!("topic update audit --retention default {flag}"));
+    for flag in [" --dry-run", ""] {
+        let text = warnings(cli, &format!("topic update audit --retention default{flag}"));
         let cost = "excludes 3 messages, of which the oldest is less than an hour old";
         assert!(text.contains(cost) && text.contains("recoverable for a day") && text.contains(undo), "{text}");
     }
@@ -130,7 +130,7 @@ fn status_warns_before_history_fills_the_log() {
     for _ in 0..12 {
         send().expect("a stored message");
     }
-    let message = find(&cli.json("status")["problems"], "kind", "history-filling")["message"].to_string();
+    let message = find(&cli.json("status")["notes"], "kind", "history-filling")["message"].to_string();
     assert!(message.contains("stores 2.3 MiB of history, and refuses sends at about 3.0 MiB"), "{message}");
     assert!((0..20).any(|_| send().is_err()));
     let text = String::from_utf8(cli.run("status", b"").stdout).expect("UTF-8 text");

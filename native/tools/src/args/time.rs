@@ -149,7 +149,7 @@ mod tests {
         assert_eq!(parse_past_time("1700000000000"), Ok(Unix(1_700_000_000_000)));
         let (hour, day) = (parse_past_time("1h").expect("a time"), parse_past_time("1d").expect("a time"));
         assert!((hour - day - 23 * 3_600_000).abs() < 60_000);
-        for invalid in ["", "h", "yesterday", "-1h", "-1", "1w", "\u{e9}", "1\u{e9}"] {
+        for invalid in ["", "h", "yesterday", "-1h", "-1", "1x", "\u{e9}", "1\u{e9}"] {
             assert!(parse_past_time(invalid).expect_err(invalid).contains("milliseconds"), "{invalid}");
         }
     }

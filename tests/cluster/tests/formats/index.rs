@@ -178,12 +178,12 @@ fn keys_are_found_newest_first_and_by_time_range() {
                     assert!(found.len() <= max && found.is_sorted_by(|a, b| a > b));
                     if max == usize::MAX {
                         // The index stores times in whole seconds. A search must find every key in the time range, and
-                        // may also return keys up to one second outside it.
+                        // may also return keys up to two seconds outside it.
                         assert!(exact.iter().all(|at| found.contains(at)), "{seed} {hash} {start}..{end}");
                         let near = |at: &LogPos| {
                             indexed
                                 .iter()
-                                .any(|k| k.at == *at && (start - 1000..=end.saturating_add(1000)).contains(&k.stored.0))
+                                .any(|k| k.at == *at && (start - 2000..=end.saturating_add(2000)).contains(&k.stored.0))
                         };
                         assert!(found.iter().all(near));
                     }

@@ -327,7 +327,7 @@ fn read_kept(bytes: &[u8]) {
     if let Some(message) = Transfer::decode(bytes) {
         assert_eq!(Transfer::decode(&message.encode()), Some(message));
     }
-    let id = PartId { to: LogPos(u64::MAX), len: bytes.len() as u32, ..PartId::default() };
+    let id = PartId { to: LogPos(1 << 63), len: bytes.len() as u32, ..PartId::default() };
     let header = kept::Header::recover(id, bytes);
     assert_eq!(header.is_corrupt, !part::is_intact(id, bytes));
     serve_part(id, &header, bytes);
