@@ -127,7 +127,9 @@ impl Cluster {
                 configs.retain(|config| config.name != broker);
                 former_stores.push(&*host.name);
             }
-            let topics = configs.iter().filter(|config| !is_system_topic(&config.name, &registered));
+            // A drained broker is no longer registered, so its name does not count as a system topic.
+            let topics =
+                configs.iter().filter(|it| !is_system_topic(&it.name, &registered) && !is_name_topic(it, broker));
             if host.name == broker {
                 plan.history = Some(self.histories(host, topics.clone()).await?);
                 own_topics.extend(topics.cloned());

@@ -227,6 +227,7 @@ fn drain_moves_kept_messages_and_retire_names_the_history_that_it_abandons() {
         [3, 2]
     );
     cluster.stop(1);
+    assert!(!cli.run("topic describe broker-1", b"").status.success(), "the topic of its name has moved");
     overwrite_log(cluster.node(0));
     assert_eq!(find(&cli.json("retire broker-0 --dry-run")["abandoned"], "kind", "dead-letters")["count"], 1);
     assert_eq!(consume(cli, "rooms --lite ann --offset 1 --count 3"), ["1", "2", "3"]);
