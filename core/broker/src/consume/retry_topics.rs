@@ -23,7 +23,7 @@ use skylark_core::record::Record;
 use skylark_core::record::properties::{self, ORIGIN_GROUP, RETRY_TOPIC};
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::codes::Code;
-use skylark_core::wire::names::{parse_unique_retry, pop_retry_topics, retried_topic};
+use skylark_core::wire::names::{pop_retry_topics, retried_topic};
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::request::{Admin, Pop, Request};
 use skylark_store::Store;
@@ -66,20 +66,6 @@ impl<S: Store> Broker<S> {
         if self.retry_topics.readers.insert(retry, conn).is_none_or(|last| !self.clients.addrs.contains_key(&last)) {
             self.find_stranded_retries(group);
         }
-    }
-
-    /// Returns the groups that keep pop retries in the topic `name`, each with the topic of those retries. There are
-    /// several only in a store from a release that shared the name.
-    pub(crate) fn retry_owners<'a>(&'a self, name: &'a str) -> Vec<(&'a str, &'a str)> {
-        let Some(namesake) = name.strip_prefix(RETRY) else { return Vec::new() };
-        if let Some(owner) = parse_unique_retry(namesake) {
-            return Vec::from([owner]);
-        }
-        self.tables
-            .offsets
-            .groups_of_topic(name)
-            .filter_map(|group| Some((group, retried_topic(name, group)?)))
-            .collect()
     }
 
     /// Like [`Self::retry_owners`], but a group keeps its own retry topic if it has consumed from it.

@@ -5,6 +5,7 @@ use skylark_core::config::Hold;
 use skylark_core::prelude::*;
 use skylark_core::wire::body::MessageQueue;
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::names::{parse_unique_retry, retried_topic};
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::types::TopicConfig;
 use skylark_store::Store;
@@ -29,6 +30,20 @@ impl<S: Store> Broker<S> {
     /// Returns the holds that apply now.
     pub(crate) fn active_holds(&self) -> impl Iterator<Item = &Hold> {
         self.config.hold.iter().chain(self.tables.groups.holds())
+    }
+
+    /// Returns the groups that keep pop retries in the topic `name`, each with the topic of those retries. There are
+    /// several only in a store from a release that shared the name.
+    pub(crate) fn retry_owners<'a>(&'a self, name: &'a str) -> Vec<(&'a str, &'a str)> {
+        let Some(namesake) = name.strip_prefix(RETRY) else { return Vec::new() };
+        if let Some(owner) = parse_unique_retry(namesake) {
+            return Vec::from([owner]);
+        }
+        self.tables
+            .offsets
+            .groups_of_topic(name)
+            .filter_map(|group| Some((group, retried_topic(name, group)?)))
+            .collect()
     }
 
     /// Returns whether `name` is a system topic, including the topics named after this broker and its cluster.
