@@ -123,7 +123,7 @@ fn bootstrap(cluster: &mut Cluster) -> Application {
         cluster.wait_for_registrations(namesrv);
     }
     for line in [
-        format!("skylark topic create {TOPIC}"),
+        format!("skylark topic create {TOPIC} --retention 30d"),
         format!("skylark user create app --password {SECRET}"),
         format!("skylark user grant app --topic {TOPIC} --group billing* --actions pub,sub"),
     ] {
