@@ -290,6 +290,13 @@ impl<S: Store> Broker<S> {
                     self.expect_loss_at_promotion(topic, *at, None);
                 }
             }
+            // The master has kept these parts for a reason that the slave's tables do not show yet.
+            let is_for_space = run.plan.needed_to_append > run.old_start && !self.tables.topics.has_retentions();
+            let parts = self.dropped_parts(run).filter(|_| is_for_space && !run.is_mirrored);
+            let topics: OrdMap<_, _> = parts.map(|part| (part.topic.clone(), part.id.from)).collect();
+            for (topic, at) in topics {
+                self.expect_loss_at_promotion(&topic, at, None);
+            }
         }
         // After a crash, a saved offset below the start of its queue would look like a loss of messages. A Raft node
         // has the commits in its log.
