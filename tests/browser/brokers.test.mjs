@@ -16,9 +16,12 @@ test("a group in a tab loses the worker of its leader, and nothing that was ackn
     const client = await cluster.connect();
     const producer = client.producer();
     const [sent, leaders] = [[], []];
+    // An election on a busy machine can outlast a send's timeout.
+    const send = (body) =>
+      producer.send({ topic: "orders", body }).catch((error) => (error.retryable ? send(body) : Promise.reject(error)));
     for (let round = 0; round < 2; round++) {
       const bodies = Array.from({ length: 300 }, (_, i) => `${round} ${i}`);
-      const sends = bodies.map((body) => producer.send({ topic: "orders", body }).then(() => sent.push(body)));
+      const sends = bodies.map((body) => send(body).then(() => sent.push(body)));
       if (round === 1) {
         // In the middle of the sends.
         await Promise.race(sends);

@@ -88,7 +88,15 @@ pub(super) fn consumers_receive_from_three_topics(cx: &Context<'_>) {
     }
     let (push, simple) = (parts[0].open_with("push", &arguments), parts[1].open_with("simple", &arguments));
     assert_eq!(sorted(bodies(&push.consume(3))), topics);
-    assert_eq!(sorted(bodies(&simple.receive_and_ack(3))), topics);
+    // The Go client picks a topic at random, and waits if that is empty, so each topic always has a message.
+    let mut missing = topics.to_vec();
+    wait_for("a message of each topic", TIMEOUT, || {
+        let body = bodies(&simple.receive_and_ack(1)).concat();
+        let part = parts.iter().find(|part| part.name == body).expect("a message that the test sent");
+        producer.send(&part.message(&part.name, json!({})));
+        missing.retain(|topic| *topic != body);
+        missing.is_empty().then_some(())
+    });
 }
 
 pub(super) fn failing_message_is_retried_then_dead_lettered(cx: &Context<'_>) {
