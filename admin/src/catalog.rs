@@ -124,14 +124,17 @@ impl Invocation {
         Err(CommandError::Failed("no running master has the cluster's catalog; see `skylark status`".into()))
     }
 
+    pub(crate) fn without_notes(&self) -> Self {
+        Self { notes: RefCell::default(), ..self.clone() }
+    }
+
     /// Completes a change that the running masters have got, by repeating it as an operation that the catalog records for
     /// the `absent` brokers. Warns if that is not possible.
     pub(crate) async fn extend_to_absent(&self, absent: &OrdSet<String>, operation: impl AsyncFnOnce(&Cluster)) {
         if absent.is_empty() {
             return;
         }
-        let cmd = Self { notes: RefCell::default(), ..self.clone() };
-        if let Ok(cluster) = Cluster::discover(cmd, &[], None).await
+        if let Ok(cluster) = Cluster::discover(self.without_notes(), &[], None).await
             && cluster.catalog().await.is_some_and(|view| view.owner_address().is_ok())
             && cluster.failures().is_empty()
         {

@@ -9,6 +9,7 @@ use skylark_core::wire::types::TopicConfig;
 
 use super::operator::{Cluster, TopicChange};
 use super::reads::route_request;
+use super::topic_attributes::RETENTION_ATTRIBUTES;
 use super::{CommandError, CommandOutput, Invocation, pluralize, unreadable_queues_warning};
 
 async fn names(cmd: &Invocation) -> Result<Vec<String>, CommandError> {
@@ -119,6 +120,24 @@ pub(super) async fn update(cmd: &Invocation) -> Result<CommandOutput, CommandErr
 
 async fn apply_config(cmd: &Invocation, config: TopicConfig) -> Result<CommandOutput, CommandError> {
     let ((masters, absent), mut unreadable) = (cmd.masters_and_absent().await?, Vec::new());
+    let change = TopicChange {
+        read_queues: Some(config.read_queues),
+        write_queues: Some(config.write_queues),
+        perm: Some(config.perm),
+        order: Some(config.order),
+        attributes: config.attributes.clone(),
+    };
+    if change.attributes.iter().any(|(name, _)| RETENTION_ATTRIBUTES.contains(&&**name))
+        && let Ok(cluster) = Cluster::discover(cmd.without_notes(), &[], None).await
+    {
+        let mut plan = cluster.plan_topic_change(&config.name, &change, false).await;
+        for update in plan.iter_mut().filter(|it| masters.iter().all(|(_, address)| *address != it.broker.address)) {
+            update.before = None;
+        }
+        if let Some(shortening) = cluster.shortening(&plan).await {
+            cmd.note(shortening.describe(false));
+        }
+    }
     for (_, address) in &masters {
         // A user who may update a topic may lack the permission to read its stats.
         if let Ok(stats) = cmd.topic_stats(address, &config.name).await {
@@ -131,13 +150,6 @@ async fn apply_config(cmd: &Invocation, config: TopicConfig) -> Result<CommandOu
         cmd.note(line);
     }
     let (read, write) = (config.read_queues, config.write_queues);
-    let change = TopicChange {
-        read_queues: Some(read),
-        write_queues: Some(write),
-        perm: Some(config.perm),
-        order: Some(config.order),
-        attributes: config.attributes,
-    };
     extend_to_absent(cmd, &absent, &config.name, &change, true).await;
     let (name, perm) = (&config.name, config.perm);
     Ok(CommandOutput::Done(format!(

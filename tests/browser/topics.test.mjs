@@ -77,6 +77,13 @@ test("changing a topic's permission takes four clicks from the Overview and keep
   const storage = page.getByTestId("topic-storage");
   await hasText(storage, /broker-a.*Size[\d.]+ KiB.*\d\d:\d\d:\d\d.*30 days or 10 GiB/);
   await hasText(storage, /broker-b.*3 days \(broker default\)/);
+
+  await openDialog("wide", "edit");
+  await dialog.getByTestId("brokers").selectOption("broker-a");
+  await dialog.getByTestId("more").click();
+  await dialog.getByTestId("attributes").fill("message.type=NORMAL\nreserve.time=2");
+  await hasText(dialog.getByTestId("warning"), /is shorter.*To undo the change, run: .* --retention 30d/);
+  await submitDialog(page);
 });
 
 test("brokers with different settings keep them, except for the edited one", async () => {

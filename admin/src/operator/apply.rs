@@ -63,9 +63,7 @@ impl Cluster {
         changed.retain(|it| {
             it.before.as_ref().is_none_or(|old| !changed_attributes(&old.attributes, &it.after.attributes).is_empty())
         });
-        if let Some(shortening) = self.shortening(&plan).await {
-            self.cmd.note(shortening.describe(false));
-        }
+        self.warn_of_shortening(&plan).await;
         let updates = self.update_topic(changed).await;
         self.check_failures()?;
         self.warn_of_effects(&plan).await;

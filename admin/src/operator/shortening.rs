@@ -128,6 +128,13 @@ impl Cluster {
         (!found.undo.is_empty()).then_some(found)
     }
 
+    /// Notes the result of [`Self::shortening`] as a warning.
+    pub async fn warn_of_shortening(&self, plan: &[TopicUpdate]) {
+        if let Some(shortening) = self.shortening(plan).await {
+            self.cmd.note(shortening.describe(false));
+        }
+    }
+
     /// Adds a broker's messages that are older than `cutoff` or beyond `size_limit`.
     async fn count_excluded(
         &self,

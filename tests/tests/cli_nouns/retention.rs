@@ -111,6 +111,10 @@ fn a_shorter_retention_names_its_cost_and_can_be_undone() {
     assert!(cli.text("topic update audit --retention forever").contains("-> reserve.time=forever"));
     assert_eq!(consume(cli, "audit --from earliest --count 3").len(), 3);
 
+    let update = format!("admin updateTopic -b {} -t audit -a +reserve.time=48", cluster.node(0).broker);
+    assert!(warnings(cli, &update).contains(undo));
+    cli.text("topic update audit --retention forever");
+
     let shortened = json!({ "messages": 3, "recoverable": false, "undo": undo });
     let mut report = cli.json("topic update audit --retention default --yes")["shortened"].take();
     assert!(report.as_object_mut().expect("an object").remove("oldestAgeMs").is_some_and(|age| age.is_i64()));

@@ -65,6 +65,7 @@ pub(super) async fn plan(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     if updates.is_empty() {
         return Err(not_found(cluster, "topic", topic));
     }
+    cluster.warn_of_shortening(&updates).await;
     let (mut brokers, mut unreadable) = (Vec::new(), 0);
     for TopicUpdate { broker, before, after, removed_queues } in updates {
         if change.read_queues.or(change.write_queues).is_some() && after.write_queues > after.read_queues {
@@ -87,6 +88,7 @@ pub(super) async fn apply(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
         update.after.attributes.clear();
         update.after = read_change(after).apply(&update.after);
     }
+    cluster.warn_of_shortening(&updates).await;
     cluster.warn_of_effects(&cluster.update_topic(updates).await).await;
     Ok(changed(cluster))
 }

@@ -1,7 +1,7 @@
 // The dialog that edits a topic. It stores only the user's edits, so every other setting keeps each broker's value.
 
 import type { TopicDescription, TopicSettings } from "skylark-mq/admin";
-import { createMemo, createSignal, For, type JSX, Show, untrack } from "solid-js";
+import { createMemo, createResource, createSignal, For, type JSX, Show, untrack } from "solid-js";
 import { useCluster } from "../../data/context.ts";
 import type { Word } from "../../data/shell.ts";
 import { type DrainProgress, lagInRemovedQueues, type Shrink, waitUntilDrained } from "../../data/shrink.ts";
@@ -114,6 +114,16 @@ export function EditDialog(props: {
     if (new Set(perBroker.map(({ rows }) => JSON.stringify(rows))).size === 1) return perBroker[0]?.rows ?? [];
     return perBroker.flatMap(({ broker, rows }) => rows.map((row) => ({ ...row, label: `${row.label} (${broker})` })));
   });
+  /** The cost of a shorter retention, which only the brokers know. Saving reports the error of a plan that fails. */
+  const [planWarnings] = createResource(
+    () => ({ attributes: change().attributes ?? {}, brokers: targets().map(({ broker }) => broker) }),
+    async ({ attributes, brokers }): Promise<readonly string[]> => {
+      if (!Object.keys(attributes).some((name) => name.startsWith("reserve."))) return [];
+      const plan = session.commands().then(({ operator }) => operator.planTopic(topic, { attributes }, { brokers }));
+      return (await plan.catch(() => undefined))?.warnings ?? [];
+    },
+    { initialValue: [] },
+  );
   const warnings = (): string[] => {
     const any = (test: (before: TopicSettings, after: TopicSettings) => unknown): boolean =>
       results().some(({ before, after }) => test(before, after));
@@ -124,6 +134,7 @@ export function EditDialog(props: {
       any((before, after) => before.perm & ~after.perm & READ) && s().blocksConsumers,
       any((before, after) => unread(after) > unread(before)) && s().unreadWrites,
       any((before, after) => isOrdered(after) && before.writeQueues !== after.writeQueues) && s().movesKeys,
+      ...planWarnings.latest.map((warning) => warning.replace(/^warning: /, "")),
     ].filter((warning) => warning !== false);
   };
 
