@@ -73,6 +73,10 @@ impl Listener {
             ServerEvent::HeldMessagesDropped { topic, messages } => {
                 self.emit(&StoreEvent::Dropped { topic, count: *messages as f64 });
             }
+            ServerEvent::KeptFileCorrupt { topic, .. } => {
+                let message = &format!("some kept messages of topic {topic} are corrupt, and readers skip them");
+                self.emit(&StoreEvent::Damaged { message });
+            }
             ServerEvent::LocksWanted { holder } => self.emit(&StoreEvent::LocksWanted { holder }),
             _ => {}
         }

@@ -18,6 +18,7 @@ use wasm_bindgen_futures::JsFuture;
 
 use super::kept;
 use crate::convert::error_message;
+use crate::events::StoreEvent;
 use crate::store::sqlite::SqliteStorage;
 use crate::store::storage::{Connection, LOG, Location, QUEUES, StorageError, TABLES, chunk_key};
 use crate::store::write_batch::{HEADER_KEY, PAGE_UNITS, parse_page_key, write_units};
@@ -69,6 +70,10 @@ pub(crate) async fn export(store: &PersistentStore, push: &Function) -> Result<(
         let conn = store.connection().await.map_err(|error| error.message)?;
         for id in kept::list(&conn).await.map_err(|error| format!("{error:?}"))? {
             let bytes = store.load_part(id).await.map_err(|error| format!("{error:?}"))?.ok_or(OVERTAKEN)?;
+            if !part::is_intact(id, &bytes) {
+                let message = format!("kept/{id} is corrupt, so the export lacks some of its messages");
+                store.emit(&StoreEvent::Damaged { message: &message });
+            }
             if let Some((id, bytes)) = part::before(id, first, bytes) {
                 push(&writer.section(&Section::Kept(id, bytes))).await?;
             }
