@@ -172,11 +172,11 @@ fn format_hosts(hosts: Vec<HostPattern>) -> String {
     hosts.iter().map(ToString::to_string).collect::<Vec<_>>().join(";")
 }
 
-/// Keeps the list as written. The native host parses its entries, because only that host knows the default ports.
 fn class_names(text: &str) -> Result<String, String> {
     (!text.contains(char::is_control)).then(|| text.into()).ok_or_else(|| "Java class names, separated by `,`".into())
 }
 
+/// Keeps the list as written. The native host parses its entries, because only that host knows the default ports.
 fn peer_list(text: &str) -> Result<String, String> {
     let is_valid = text.chars().all(|character| character.is_whitespace() || !character.is_control());
     is_valid.then(|| text.into()).ok_or_else(|| "a list of hosts, such as 10.0.0.1,10.0.0.2,10.0.0.3".into())

@@ -165,8 +165,8 @@ impl Kept {
     pub(super) fn insert(&mut self, id: PartId, header: &Header) -> Vec<Box<str>> {
         let older = self.ending_in(id.topic_hash, id.from..LogPos(id.to.0.saturating_add(1)));
         let is_new = !self.contains(id);
-        let covered = older.filter(|old| old.id == id || is_new && old.id.from >= id.from && old.topic == header.topic);
-        let covered: Vec<PartId> = covered.map(|old| old.id).collect();
+        let covered = older.filter(|old| is_new && old.id.from >= id.from && old.topic == header.topic);
+        let covered: Vec<PartId> = covered.map(|old| old.id).chain([id]).collect();
         let corruption = self.corrupt.remove(&id);
         let mut changed: Vec<_> = covered.into_iter().flat_map(|old| self.remove(old)).collect();
         self.garbage.retain(|old| *old != id);
