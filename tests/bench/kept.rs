@@ -20,6 +20,8 @@ const DELETE_EXPIRED_COMMITLOG: i32 = 329;
 const SEGMENT_BYTES: usize = 64 << 20;
 /// The kept-rooms benchmark has one lite topic for this many of `--messages`, which makes 20,000 by default.
 const MESSAGES_PER_ROOM: usize = 100;
+/// The kept-quiet benchmark has one topic for this many of `--messages`, which makes 1,000 by default.
+const MESSAGES_PER_QUIET_TOPIC: usize = 2000;
 
 pub(crate) fn sends(args: &Args) -> Vec<Contender<'_>> {
     topics::contenders(args, |product, args| {
@@ -72,6 +74,40 @@ fn disk_ratio(server: TopicServer) -> f64 {
             allocated_bytes(&server.dir.join(&format!("n0/jetstream/$G/streams/{TOPIC}/msgs"))) / bytes
         }
     }
+}
+
+pub(crate) fn quiet(args: &Args) -> Vec<Contender<'_>> {
+    let row = |topics: usize| {
+        contender(format!("{topics} quiet topics"), move || {
+            let [plain, short] = ["", "+reserve.time=2"].map(|attributes| send_beside_quiet_topics(topics, attributes));
+            vec![
+                ("no retention, CPU s".into(), plain),
+                ("one retention, CPU s".into(), short),
+                ("relative".into(), short / plain),
+            ]
+        })
+    };
+    let topics = args.messages as usize / MESSAGES_PER_QUIET_TOPIC;
+    [topics, 10 * topics].map(row).into()
+}
+
+/// Returns the broker's CPU time for turning a full log over four times. The log has 64 KiB for each of `count` quiet topics,
+/// which get every twentieth send. An empty topic has `attributes`.
+fn send_beside_quiet_topics(count: usize, attributes: &str) -> f64 {
+    nix::unistd::sync();
+    let limit = count * (64 << 10);
+    let flags = ["--max-log-bytes", &limit.to_string(), "--max-topics", &(count + 100).to_string()];
+    let server = TopicServer::start(Product::Skylark, &flags);
+    let names: Vec<String> = (0..count).map(|n| format!("quiet-{n}")).collect();
+    for name in names.iter().map(String::as_str).chain([BUSY]) {
+        server.create_topic(name, "", None);
+    }
+    server.create_topic(TOPIC, attributes, None);
+    let topics: Vec<&str> = names.iter().flat_map(|name| [BUSY; 19].into_iter().chain([name.as_str()])).collect();
+    server.fill(&topics, 2 * limit / BODY);
+    let before = load::cpu_seconds(server.pid());
+    server.fill(&topics, 4 * limit / BODY);
+    load::cpu_seconds(server.pid()) - before
 }
 
 pub(crate) fn startup(args: &Args) -> Vec<Contender<'_>> {

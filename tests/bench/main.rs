@@ -87,7 +87,8 @@ struct Args {
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
     timers: u32,
     /// Number of messages in the cold benchmark. The kept benchmark sends half as many, and kept-start keeps half and five
-    /// times as many. kept-rooms and kept-keys keep as many, and ten times as many.
+    /// times as many. kept-rooms and kept-keys keep as many, and ten times as many. kept-quiet has a topic for every
+    /// 2,000 and for every 200.
     #[arg(long, default_value_t = 2_000_000, value_parser = clap::value_parser!(u32).range(1000..=100_000_000))]
     messages: u32,
     /// Duration of the steady benchmark, which runs only once.
@@ -105,7 +106,7 @@ struct Args {
     only: Option<String>,
     /// Benchmarks to run: send, connections, sync, routes, pull, append, start, restart, browser, raft, catch-up,
     /// lite, inboxes, bridge, fleet, grpc, dedup, front-door, delivery, fan-out, bystander, steady, catalog, jobs, http,
-    /// cutover, cold, kept, kept-start, kept-rooms, kept-keys, and copies, which measures the cost of replication
+    /// cutover, cold, kept, kept-quiet, kept-start, kept-rooms, kept-keys, and copies, which measures the cost of replication
     /// (default: all).
     names: Vec<String>,
     /// Run as the null server (used internally).
@@ -187,7 +188,7 @@ const TARGETS: &[Target] = &[
 const NAMES: [&str; 6] = ["pull", "append", "start", "restart", "browser", "copies"];
 
 type Contenders = fn(&Args) -> Vec<table::Contender<'_>>;
-const COMPARISONS: [(&str, Contenders); 13] = [
+const COMPARISONS: [(&str, Contenders); 14] = [
     ("http", http::contenders),
     ("jobs", jobs::contenders),
     ("delivery", delivery::delivery),
@@ -197,6 +198,7 @@ const COMPARISONS: [(&str, Contenders); 13] = [
     ("cutover", cutover::contenders),
     ("cold", cold::contenders),
     ("kept", kept::sends),
+    ("kept-quiet", kept::quiet),
     ("kept-start", kept::startup),
     ("kept-rooms", kept::rooms),
     ("kept-keys", kept::keys),

@@ -41,7 +41,8 @@ pub(crate) struct Args {
     #[arg(long)]
     timers: Option<u32>,
     /// Number of messages in the cold benchmark. The kept benchmark sends half as many, and kept-start keeps half and five
-    /// times as many. kept-rooms and kept-keys keep as many, and ten times as many.
+    /// times as many. kept-rooms and kept-keys keep as many, and ten times as many. kept-quiet has a topic for every
+    /// 2,000 and for every 200.
     #[arg(long)]
     messages: Option<u32>,
     /// Duration of the steady benchmark.
