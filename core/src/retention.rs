@@ -37,6 +37,10 @@ pub struct RetentionPolicy {
     pub batch: u32,
     /// Interval between retention runs, in ms. Java: `cleanResourceInterval`. Default: 10,000.
     pub interval: u64,
+    /// Whether segments expire. Those of a JavaScript broker do not. No setting changes this or the next field.
+    pub expires: bool,
+    /// Minimum time for which a segment takes records before the broker closes it, in ms. Default: one day.
+    pub min_open_ms: i64,
 }
 
 impl Default for RetentionPolicy {
@@ -50,6 +54,8 @@ impl Default for RetentionPolicy {
             clean_forcibly: true,
             batch: 10,
             interval: 10_000,
+            expires: !cfg!(target_family = "wasm"),
+            min_open_ms: 24 * HOUR_MS,
         }
     }
 }

@@ -72,7 +72,11 @@ impl Machine for TestMachine {
             }
             Request::EarliestStoreTime(_) if self.preallocated => self.reply(call, Reply::Timestamp(7)),
             Request::EarliestStoreTime(_) => {
-                self.out.push_back(Output::Store(StoreRequest::Preallocate { end: LogPos(1), spare: 0 }));
+                self.out.push_back(Output::Store(StoreRequest::Preallocate {
+                    from: LogPos(0),
+                    end: LogPos(1),
+                    spare: 0,
+                }));
                 return Admission::WouldBlock;
             }
             _ => self.out.push_back(Output::Close { conn: call.conn }),

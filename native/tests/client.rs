@@ -585,7 +585,7 @@ fn store_opens_more_files_than_soft_fd_limit() {
     let dir = std::env::temp_dir().join(format!("skylark-files-{}", std::process::id()));
     let options = Options { segment_size: Some(64 << 10), ..Options::default() };
     let store = open(OsFileSystem::default(), &dir, options, |_| ()).unwrap();
-    store.backend.execute(StoreRequest::Preallocate { end: LogPos(100 * (64 << 10)), spare: 0 });
+    store.backend.execute(StoreRequest::Preallocate { from: LogPos(0), end: LogPos(100 * (64 << 10)), spare: 0 });
     store.backend.close().unwrap();
     drop(store);
     let limited = Command::new("sh")

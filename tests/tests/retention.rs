@@ -1,6 +1,7 @@
 //! Tests retention per topic with replicas and with older stores. tests/browser/retention.test.mjs tests more of a Raft group.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -11,6 +12,8 @@ const SMALL_LOG: &str = "maxLogBytes=4M\nmappedFileSizeCommitLog=1M\nmaxMessageS
 const RETENTION: &str = "+reserve.time=2147483647";
 const VIEW_MESSAGE_BY_ID: i32 = 33;
 const CONSUMER_SEND_MSG_BACK: i32 = 36;
+const DELETE_TOPIC_IN_BROKER: i32 = 215;
+const DELETE_EXPIRED_COMMITLOG: i32 = 329;
 
 #[test]
 fn slave_that_joins_late_serves_kept_messages_after_its_promotion() {
@@ -98,6 +101,42 @@ fn slave_repairs_a_corrupt_kept_file_from_its_master_or_skips_the_message() {
 }
 
 #[test]
+fn deleted_message_leaves_a_quiet_store_and_its_replica() {
+    // This test covers guarantee DUR-14.
+    let cluster = Cluster::builder().settings("fileReservedTime=0\ncleanResourceInterval=100\n").start_namesrv();
+    let start_master = || cluster.start_broker("master", "brokerName=a\nhaSlaves=127.0.0.1");
+    let master = start_master();
+    let mut conn = master.connect();
+    // Only a restart makes the broker take the age of a segment from a transferred message.
+    conn.start_send_with("clicks", 0, "__TIMES\u{1}1000,1000\u{2}", b"old").expect("send");
+    assert_eq!(conn.read_response().expect("a response").code, 0);
+    conn.send("secrets", 0, "", b"top secret").expect("a response").expect("stored");
+    conn.call_ok(DELETE_TOPIC_IN_BROKER, &[("topic", "secrets")]);
+    conn.create_topic_with("audit", 1, RETENTION);
+    let expected = send_audit(&mut conn);
+    assert!(master.stop().success());
+
+    let master = start_master();
+    let slave = cluster.start_broker("slave", "brokerName=a\nbrokerRole=SLAVE\nbrokerId=1");
+    wait_for_slave(&master, &slave);
+    for (server, name) in [(&master, "master"), (&slave, "slave")] {
+        let (mut conn, log) = (server.connect(), cluster.dir.join(name).join("commitlog"));
+        wait_for("the deletion of the first segment", TIMEOUT, || {
+            conn.call_ok(DELETE_EXPIRED_COMMITLOG, &[]);
+            (!log.join("00000000000000000000").exists()).then_some(())
+        });
+        assert_eq!(conn.pull_all("audit", 0, 0), expected);
+        let files = fs::read_dir(log).expect("list the segments").flatten();
+        let blocks: u64 = files.map(|file| file.metadata().expect("a file").blocks()).sum();
+        assert!(blocks * 512 <= 32 << 20, "the {name} has allocated {blocks} blocks");
+    }
+    master.kill();
+    let mut conn = slave.connect();
+    let master = start_master();
+    assert_eq!((conn.pull_all("audit", 0, 0), master.connect().pull_all("audit", 0, 0)), (expected.clone(), expected));
+}
+
+#[test]
 fn format_version_rises_only_with_the_first_part() {
     let mut cluster = Cluster::builder().masters(1).settings(SMALL_LOG).start();
     let mut conn = cluster.node(0).connect();
@@ -109,6 +148,8 @@ fn format_version_rises_only_with_the_first_part() {
 
     cluster.start(0);
     replace_log(&mut cluster.node(0).connect());
+    let is_logged = || cluster.node(0).stderr().contains("raised the store's format version").then_some(());
+    wait_for("the log line", TIMEOUT, is_logged);
     cluster.kill(0);
     assert_eq!(format_and_parts(&cluster.store(0)), (7, true));
     cluster.start(0);

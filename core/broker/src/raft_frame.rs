@@ -21,9 +21,11 @@ use skylark_core::wire::ha::encode_raft;
 /// The oldest protocol version that this release speaks. Versions 1 and 2 had no version range.
 pub const MIN_VERSION: u8 = 3;
 /// The newest protocol version that this release speaks.
-pub const MAX_VERSION: u8 = 5;
+pub const MAX_VERSION: u8 = 6;
 /// The first version whose nodes copy kept records.
 pub const KEPT_VERSION: u8 = 5;
+/// The first version whose nodes accept an append without the padding after its fillers.
+pub const UNPADDED_VERSION: u8 = 6;
 /// Maximum number of log entries or Raft group members that one `RaftEnvelope` may list.
 const MAX_ITEMS: usize = 1 << 16;
 

@@ -49,6 +49,8 @@ pub enum StoreRequest {
     },
     /// Preallocates log space up to `end`. The backend may round the position up.
     Preallocate {
+        /// The end of the latest long padding, which needs no space, or 0.
+        from: LogPos,
         end: LogPos,
         /// The bytes of the disk that must stay free for a copy of kept records.
         spare: u64,

@@ -87,8 +87,8 @@ struct Slot {
     bytes: Option<Arc<Vec<u8>>>,
     /// Whether all records in the chunk passed validation. If not, each record is validated when it is read.
     verified: bool,
-    /// Whether the chunk ends its segment. A gap after any other chunk is lost data.
-    has_filler: bool,
+    /// The unused bytes after the chunk if it ends its segment, or 0. Any other gap is lost data.
+    padding: u64,
 }
 
 /// The changes that a backend must persist after a write: one chunk is new or has grown, and others may have been
@@ -123,7 +123,7 @@ impl Chunks {
     pub fn restore(budget: u64, start: LogPos, keys: &[LogPos], end: LogPos) -> Self {
         let ends = keys.iter().skip(1).copied().chain([end]);
         let slot = |(at, end): (&LogPos, LogPos)| {
-            (*at, Slot { len: end.0.saturating_sub(at.0), bytes: None, verified: false, has_filler: false })
+            (*at, Slot { len: end.0.saturating_sub(at.0), bytes: None, verified: false, padding: 0 })
         };
         Self { start, slots: keys.iter().zip(ends).map(slot).collect(), ..Self::new(budget) }
     }
@@ -137,7 +137,7 @@ impl Chunks {
             && let Some(open) = last.bytes.as_mut().and_then(Arc::get_mut)
         {
             open.extend_from_slice(&bytes);
-            last.has_filler = ends_with_filler(open);
+            last.padding = padding_after(open);
             last.len += bytes.len() as u64;
             self.resident += bytes.len() as u64;
             return (ChunkEdit { put: *from, deleted: Vec::new() }, Some(bytes));
@@ -155,8 +155,7 @@ impl Chunks {
         let len = bytes.len() as u64;
         self.resident += len;
         self.order.push_back(at);
-        self.slots
-            .insert(at, Slot { len, has_filler: ends_with_filler(&bytes), bytes: Some(Arc::new(bytes)), verified });
+        self.slots.insert(at, Slot { len, padding: padding_after(&bytes), bytes: Some(Arc::new(bytes)), verified });
     }
 
     /// Merges adjacent small log chunks into one, working backward from the chunk at `last`. Does nothing until there
@@ -239,12 +238,11 @@ impl Chunks {
         ReadResult::Ready(ChunkSlice { chunk: chunk.clone(), range: start..end })
     }
 
-    /// Returns the number of bytes from `at` to the next chunk if `at` is between two chunks, and otherwise 0. The unused
-    /// space after a segment's filler is not stored, so it appears as such a gap.
+    /// Returns the number of bytes from `at` to the next segment if `at` follows a filler, and otherwise 0. They are not stored.
     fn gap_len(&self, at: LogPos) -> usize {
-        let previous = self.slots.range(..=at).next_back();
-        let is_past_chunk = previous.is_some_and(|(from, slot)| slot.has_filler && from.plus(slot.len) <= at);
-        self.slots.range(at..).next().filter(|_| is_past_chunk).map_or(0, |(next, _)| (next.0 - at.0) as usize)
+        let previous = self.slots.range(..=at).next_back().filter(|(from, slot)| from.plus(slot.len) <= at);
+        let end = previous.map_or(at, |(from, slot)| from.plus(slot.len + slot.padding));
+        self.next_key(at).map_or(end, |next| next.min(end)).0.saturating_sub(at.0) as usize
     }
 
     /// Returns the number of bytes from `at` to the end of its chunk or gap, or 0 if that chunk is not in memory.
@@ -299,7 +297,7 @@ impl Chunks {
         let Some((at, last)) = self.slots.iter_mut().next_back().filter(|(at, last)| at.plus(last.len) > to) else {
             return (None, deleted);
         };
-        (last.len, last.has_filler) = (to.0 - at.0, false);
+        (last.len, last.padding) = (to.0 - at.0, 0);
         // The backend must shorten the stored copy of a chunk that is not in memory.
         let shorter = last.bytes.as_mut().map(|bytes| {
             let prefix = bytes[..last.len as usize].to_vec();
@@ -341,8 +339,10 @@ impl Chunks {
     }
 }
 
-fn ends_with_filler(bytes: &[u8]) -> bool {
-    bytes.ends_with(&FILLER_MAGIC.to_be_bytes())
+/// Returns the padding that the filler at the end of `bytes` announces, or 0 if they end with none.
+fn padding_after(bytes: &[u8]) -> u64 {
+    let size = bytes.strip_suffix(&FILLER_MAGIC.to_be_bytes()).and_then(<[u8]>::last_chunk);
+    size.map_or(0, |size| u64::from(u32::from_be_bytes(*size)).saturating_sub(FILLER_LEN))
 }
 
 /// Returns whether `bytes` consists of consecutive valid records, optionally followed by a filler.

@@ -113,9 +113,9 @@ impl Writer {
             match result {
                 Err(Capacity::Preallocating) => {
                     let target = self.log.end().plus(body as u64 + 1000);
-                    _ = execute(backend, StoreRequest::Preallocate { end: target, spare: 0 });
+                    _ = execute(backend, StoreRequest::Preallocate { from: LogPos(0), end: target, spare: 0 });
                     let target = LogPos(target.0.next_multiple_of(SEGMENT) + body as u64 + 1000);
-                    _ = execute(backend, StoreRequest::Preallocate { end: target, spare: 0 });
+                    _ = execute(backend, StoreRequest::Preallocate { from: LogPos(0), end: target, spare: 0 });
                 }
                 Err(capacity) => return Err(capacity),
                 Ok(at) => {

@@ -82,6 +82,11 @@ pub trait Store {
         false
     }
 
+    /// Returns whether a preallocation can skip the padding of a segment.
+    fn skips_padding(&self) -> bool {
+        false
+    }
+
     /// Returns an error message if the log cannot grow for lack of a resource other than space, such as inodes.
     fn shortage(&self) -> Option<&'static str> {
         None

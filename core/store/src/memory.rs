@@ -249,7 +249,7 @@ mod tests {
         let ReadResult::Ready(slice) = store.read(LogPos(10), 20) else { panic!("written bytes must be readable") };
         assert_eq!(store.capacity(LogPos(101)), Capacity::Full);
         let refused = StoreCompletion::Stored { kind: StoreRequestKind::Preallocate, result: Err(StoreError::Full) };
-        assert_eq!(store.execute(StoreRequest::Preallocate { end: LogPos(101), spare: 0 }), refused);
+        assert_eq!(store.execute(StoreRequest::Preallocate { from: LogPos(0), end: LogPos(101), spare: 0 }), refused);
         let delete = StoreRequest::DeleteSegments { new_start: LogPos(60), queues: vec![] };
         assert_eq!(store.execute(delete), StoreCompletion::SegmentsDeleted { result: Ok(vec![]) });
         assert_eq!(store.capacity(LogPos(101)), Capacity::Ready);

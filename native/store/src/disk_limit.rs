@@ -48,6 +48,8 @@ pub struct DiskGuard {
     limits: Vec<Limit>,
     /// The largest estimate of the output's size so far, in bytes.
     size: u64,
+    /// An upper bound for that estimate, if one is known.
+    max_size: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -75,6 +77,12 @@ impl DiskGuard {
         guard
     }
 
+    /// Bounds the estimates by the length of an archive, because the size of its log includes padding that takes no space.
+    #[must_use]
+    pub fn with_archive_len(self, len: u64) -> Self {
+        Self { max_size: Some(len.saturating_mul(2).saturating_add(64 << 20)), ..self }
+    }
+
     /// Finds the stores that contain `dir`, that are directly in it, or that a broker has open.
     fn new(dir: &Path, source: Option<&Path>) -> Self {
         let mut guard = Self::default();
@@ -97,6 +105,7 @@ impl DiskGuard {
 
     /// Fails unless `remaining` more bytes fit. Call this before each write, because other processes use the disk too.
     pub(super) fn check(&mut self, remaining: u64) -> Result<(), LimitExceeded> {
+        let remaining = remaining.min(self.max_size.unwrap_or(u64::MAX));
         self.size = self.size.max(remaining);
         for Limit { store, dir, threshold } in &self.limits {
             let Some(space) = space(dir) else { continue };

@@ -158,6 +158,7 @@ impl<F: FileSystem> KeptFiles<'_, F> {
         Ok(ignore_not_found(self.0.open(&self.path(id), false))?.is_some())
     }
 
+    #[cfg(unix)]
     pub fn put(&self, parts: &[(PartId, Vec<u8>)]) -> io::Result<()> {
         self.put_counting(parts, |_| true)
     }

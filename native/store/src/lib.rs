@@ -456,6 +456,10 @@ impl<F: FileSystem> Store for LogReader<F> {
         self.0.log.readable_len(at, max)
     }
 
+    fn skips_padding(&self) -> bool {
+        true
+    }
+
     fn capacity(&self, end: LogPos) -> Capacity {
         if self.0.failed.load(Ordering::Acquire) { Capacity::Failed } else { self.0.log.capacity(end) }
     }
@@ -486,10 +490,11 @@ impl<F: FileSystem> FileStore<F> {
                 let result = shared.unless_failed(|s| s.log.repair(at, &bytes)).map(|done| (!done).then_some(bytes));
                 StoreCompletion::Stored { kind: StoreRequestKind::Repair, result: shared.fail_on_error(result) }
             }
-            StoreRequest::Preallocate { end: upto, spare } => StoreCompletion::Stored {
-                kind: StoreRequestKind::Preallocate,
-                result: shared.preallocate(upto, spare).map(|()| None),
-            },
+            StoreRequest::Preallocate { from, end: upto, spare } => {
+                shared.log.skip_to(from);
+                let result = shared.preallocate(upto, spare).map(|()| None);
+                StoreCompletion::Stored { kind: StoreRequestKind::Preallocate, result }
+            }
             StoreRequest::WriteUnits { runs, light, flush } => {
                 let mut units = shared.units.lock().unwrap_or_else(PoisonError::into_inner);
                 let result = shared.unless_failed(|s| {

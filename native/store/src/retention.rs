@@ -121,6 +121,9 @@ pub fn write_parts<F: FileSystem>(shared: &Shared<F>, write: &KeptWrite) -> io::
                     &tables::read_checkpoint(files, path)?.unwrap_or_default(),
                 )?;
                 shared.has_kept_format.store(true, Ordering::Release);
+                tracing::warn!(
+                    "raised the store's format version for its first kept messages; releases without retention per topic can no longer open it"
+                );
             }
             let lost = || shared.lost_parts.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
             shared.kept().put_counting(parts, |id| !lost().remove(&id))

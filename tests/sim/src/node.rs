@@ -13,6 +13,7 @@ use skylark_core::ids::{Call, ConnAddrs, ConnId, LinkId, LogPos, RequestId};
 use skylark_core::machine::{Admission, Machine as _};
 use skylark_core::output::Resync;
 use skylark_core::record::{self, ScanResult};
+use skylark_core::retention::RetentionPolicy;
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_core::topic_attributes::{Retention, TopicPolicy};
 use skylark_core::wire::body::tables::GroupOffsets;
@@ -351,8 +352,13 @@ pub fn broker_config(cluster: &ClusterConfig, node: usize, role: Role, address: 
         fragment_bytes: if cluster.large_fragments == 1 { RaftConfig::default().fragment_bytes } else { 4 << 10 },
         ..RaftConfig::default()
     };
+    let mut retention = RetentionPolicy::default();
+    if cluster.min_open > 0 {
+        retention.min_open_ms = cluster.min_open as i64 * 1000;
+    }
     BrokerConfig {
         name: broker_name(of),
+        retention,
         role,
         id: id as i64,
         raft,

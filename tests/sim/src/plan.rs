@@ -71,6 +71,8 @@ workers,
     queues,
     /// If 1, brokers flush before they ack.
     sync,
+    /// Minimum age at which a master closes a segment, in seconds, or 0 for a day.
+    min_open,
     /// Size of a log segment, in KiB.
     segment,
     /// Flush interval in async mode, in ms.

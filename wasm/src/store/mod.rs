@@ -218,7 +218,7 @@ impl PersistentStore {
                 spawn_local(self.clone().measure(load_id));
                 return None;
             }
-            StoreRequest::Preallocate { end: target, spare } if state.failed.is_none() => {
+            StoreRequest::Preallocate { end: target, spare, .. } if state.failed.is_none() => {
                 spawn_local(self.clone().preallocate(target, spare));
                 return None;
             }

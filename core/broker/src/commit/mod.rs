@@ -64,6 +64,11 @@ impl<S: Store> Broker<S> {
     pub(crate) fn sync_replicas_available(&self, end: LogPos) -> Option<bool> {
         let required = self.config.in_sync_replicas.saturating_sub(1);
         let is_sync = self.config.role == Role::SyncMaster && required > 0 && !self.is_raft_node();
-        is_sync.then(|| self.replication.slaves.in_sync_count(end, self.config.max_gap) >= required)
+        is_sync.then(|| self.in_sync_slaves(end) >= required)
+    }
+
+    /// Returns the number of slaves that are in sync with log position `end`.
+    pub(crate) fn in_sync_slaves(&self, end: LogPos) -> usize {
+        self.replication.slaves.in_sync_count(end, self.log.padded_lag(end, self.config.max_gap))
     }
 }

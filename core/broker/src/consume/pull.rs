@@ -127,7 +127,7 @@ impl<S: Store> Broker<S> {
     /// Returns the id of the broker that the consumer should pull from next. Suggests a slave if the consumer lags so
     /// far that the master would have to read from disk.
     fn suggested_broker_id(&self, pull: &HeldPull, is_empty: bool) -> i64 {
-        let has_in_sync_slave = || self.replication.slaves.in_sync_count(self.log.end(), self.config.max_gap) > 0;
+        let has_in_sync_slave = || self.in_sync_slaves(self.log.end()) > 0;
         let has_slaves = self.config.slave_read && (self.is_slave() || has_in_sync_slave());
         let (Source::Queue(topic, queue_id), true) = (&pull.source, has_slaves && !is_empty) else { return 0 };
         let unit = self.log.queues().unit(*topic, *queue_id, pull.offset as u64).ok().flatten();

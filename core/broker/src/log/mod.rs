@@ -18,6 +18,7 @@ mod flush;
 mod indexing;
 mod kept;
 mod light;
+mod padding;
 mod preallocate;
 mod quota;
 mod reading;
@@ -30,6 +31,7 @@ mod topic_sizes;
 mod watermarks;
 
 use alloc::collections::VecDeque;
+use core::ops::Range;
 
 use cap::Cap;
 use flush::FlushState;
@@ -126,6 +128,8 @@ pub struct Log<S: Store, A> {
     committed: LogPos,
     acks: AckQueue<A>,
     preallocator: Preallocator,
+    /// The latest long padding since startup, which may not be appended yet.
+    padding: Range<LogPos>,
     flush: FlushState,
     /// The known corrupt ranges of the log. Every checkpoint records them, so that they are known after a restart.
     corrupt_ranges: Vec<CorruptRange>,
@@ -191,6 +195,7 @@ impl<S: Store, A> Log<S, A> {
             committed: checkpoint.queues,
             acks: AckQueue::default(),
             preallocator: Preallocator::default(),
+            padding: Range::default(),
             flush: FlushState::new(now, checkpoint, checkpointed, config),
             corrupt_ranges: report.corrupt,
             retention: Retention::new(first, now),

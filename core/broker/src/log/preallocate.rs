@@ -8,7 +8,7 @@ use skylark_store::commit_log::FILLER_LEN;
 use skylark_store::{Capacity, Store, StoreError, StoreRequest};
 
 /// Minimum space preallocated after the log end, in bytes.
-const MIN_AHEAD_BYTES: u64 = 8 << 20;
+pub(super) const MIN_AHEAD_BYTES: u64 = 8 << 20;
 /// Delay before a failed preallocation is retried, in ms.
 const RETRY_MS: u64 = 1000;
 
@@ -99,11 +99,12 @@ impl<S: Store, A> Log<S, A> {
     /// size, because a large log may grow fast and creating a segment file can take hundreds of milliseconds on a busy
     /// disk.
     pub(super) fn preallocation_target(&self, config: &BrokerConfig) -> LogPos {
-        let log_size = self.end().0 - self.start().0;
+        let end = self.end().max(self.padding.end);
+        let log_size = end.0 - self.start().max(self.padding.end).0;
         // Preallocate less with synchronous flush or Raft, where acks wait for a flush. The native store then
         // preallocates by writing zeros, which delays those flushes.
         let proportional = if config.acks_after_flush() { log_size / 8 } else { log_size / 2 };
-        self.end().plus(self.preallocator.ahead.max(proportional.min(self.segment_size() / 8)))
+        end.plus(self.preallocator.ahead.max(proportional.min(self.segment_size() / 8)))
     }
 
     pub(super) fn poll_preallocate(&mut self, now: Instant, config: &BrokerConfig) -> Option<StoreRequest> {
@@ -122,7 +123,7 @@ impl<S: Store, A> Log<S, A> {
             Capacity::Preallocating | Capacity::Full => {}
         }
         self.preallocator.in_flight = Some(target);
-        Some(StoreRequest::Preallocate { end: target, spare: 0 })
+        Some(StoreRequest::Preallocate { from: self.padding.end, end: target, spare: 0 })
     }
 
     pub(super) fn on_preallocated<T>(&mut self, now: Now, config: &BrokerConfig, result: &Result<T, StoreError>) {

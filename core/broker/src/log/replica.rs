@@ -55,6 +55,7 @@ impl<S: Store, A> Log<S, A> {
                     self.commit_log
                         .end_segment(|end| self.store.capacity(end))
                         .map_err(|capacity| self.replica_append_error(0, capacity))?;
+                    self.skip_padding(at);
                     break;
                 }
                 Probe::NeedMore(_) => break,
@@ -176,6 +177,9 @@ impl<S: Store, A> Log<S, A> {
         // If a truncation to an earlier position was requested in the meantime, leave that request pending.
         self.truncation.requested.take_if(|requested| *requested == to);
         self.commit_log.on_truncated(to);
+        if self.padding.end > to {
+            self.padding = LogPos(0)..LogPos(0);
+        }
         if !planted(Bug::AckWhatWasCut) {
             self.acks.truncate(to);
         }

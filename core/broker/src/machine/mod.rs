@@ -412,8 +412,8 @@ impl<S: Store> Broker<S> {
                 self.mark_deleted_queues(new_start, &mut queues);
                 Some(StoreRequest::DeleteSegments { new_start, queues })
             }
-            Some(StoreRequest::Preallocate { end, .. }) => {
-                Some(StoreRequest::Preallocate { end, spare: self.space_for_copy() })
+            Some(StoreRequest::Preallocate { from, end, .. }) => {
+                Some(StoreRequest::Preallocate { from, end, spare: self.space_for_copy() })
             }
             None if self.has_timer_wheel() => {
                 let end = if self.is_slave() { self.derived_end() } else { self.log.end() };

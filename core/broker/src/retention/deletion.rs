@@ -84,6 +84,9 @@ impl<S: Store> Broker<S> {
         if self.has_holds() {
             self.log.checkpoint_each_segment(now);
         }
+        if self.retention.erasure.closing.is_some() {
+            self.close_segment(now);
+        }
         if self.log.planned_deletion().is_some() || self.retention.run.is_some() {
             self.continue_retention(now);
         }
@@ -109,8 +112,9 @@ impl<S: Store> Broker<S> {
             } else {
                 (self.retention.deadline, self.retention.awaited) = (None, None);
                 self.expect_losses(Vec::new());
-                let Some(plan) = self.log.planned_deletion() else { break };
+                let Some(mut plan) = self.log.planned_deletion() else { break };
                 self.end_recovery_periods(now);
+                self.plan_erasure(now, &mut plan);
                 let plan = self.agree_on_deletion(plan);
                 self.new_run(plan).into()
             };

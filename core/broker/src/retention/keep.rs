@@ -14,12 +14,14 @@ use skylark_core::record::Record;
 use skylark_core::time::{Instant, Now};
 use skylark_store::consume_queue::CqUnit;
 use skylark_store::corruption::CorruptRange;
-use skylark_store::kept::{Builder, PartId, queue_name};
+use skylark_store::kept::{Builder, Part, PartId, queue_name};
 use skylark_store::{ReadResult, Store, StoreError};
 
 /// A smaller part is merged into the next one once that adds half of its size. A quiet topic then needs few files, and
 /// its records are copied about ten times at most.
 const SMALL_PART_BYTES: u32 = 64 << 10;
+/// A merged part covers at most this fraction of its topic's retention, because its oldest record stays until all expire.
+const MERGED_AGE_DIVISOR: i64 = 10;
 /// The parts of one write, in bytes.
 const BATCH_BYTES: u64 = 4 << 20;
 /// Time after which a run gives up waiting for a checkpoint, in ms.
@@ -61,15 +63,21 @@ impl<S: Store> Broker<S> {
         }
         let mut topics = Vec::new();
         for (topic, share) in &run.shares {
-            let mut parts = self.log.kept().parts_of(topic).rev().map(|part| part.id).peekable();
-            let (mut from, mut bytes) = (parts.peek().map_or(share.floor, |last| last.to), share.due);
+            let mut parts = self.log.kept().parts_of(topic).rev().peekable();
+            let (mut from, mut bytes) = (parts.peek().map_or(share.floor, |last| last.id.to), share.due);
             if from.max(run.old_start) >= run.limit {
                 continue;
             }
+            let max_age =
+                self.retentions_of(topic).current.max_age_ms(self.default_retention_ms()) / MERGED_AGE_DIVISOR;
             // A merge would drop a part's corrupt records, and replace the intact copies of the replicas.
-            let can_merge = |id: &PartId| id.len < SMALL_PART_BYTES && !self.log.kept().corrupt.contains_key(id);
-            while let Some(last) = parts.next_if(|last| can_merge(last) && u64::from(last.len) <= 2 * bytes) {
-                (from, bytes) = (from.min(last.from), bytes + u64::from(last.len));
+            let can_merge = |part: &Part| {
+                part.id.len < SMALL_PART_BYTES
+                    && self.now.wall - part.oldest <= max_age
+                    && !self.log.kept().corrupt.contains_key(&part.id)
+            };
+            while let Some(last) = parts.next_if(|last| can_merge(last) && u64::from(last.id.len) <= 2 * bytes) {
+                (from, bytes) = (from.min(last.id.from), bytes + u64::from(last.id.len));
             }
             topics.push((topic.clone(), from));
         }

@@ -12,7 +12,7 @@
 //! | A durable lane | It is renewed first |
 //!
 //! `scan` finds the claimed messages, `deletion` runs the stages of a run, and `limits::admission` makes a send wait, or
-//! refuses it, when the log is full. Claims have no state of their own, so they also apply on replicas and after a restart.
+//! refuses it, when the log is full. `erasure` makes the segments of a quiet broker due. Claims have no state of their own, so they also apply on replicas and after a restart.
 //!
 //! Invariants (DUR-9, DUR-11):
 //! - A held or deferred message is deleted only with `whenLogFull=dropOldest`, or on a replica whose disk is completely
@@ -23,6 +23,7 @@
 //!   deferred messages.
 
 mod deletion;
+mod erasure;
 #[cfg(not(target_family = "wasm"))]
 mod export;
 mod history;
@@ -153,6 +154,7 @@ struct Tally {
 #[derive(Debug, Default)]
 pub struct RetentionState {
     run: Option<Box<Run>>,
+    erasure: erasure::Erasure,
     /// Whether the broker was a replica in the latest run, and its Raft term.
     role: (bool, i64),
     /// The time at which the current stage continues even without a storage completion.

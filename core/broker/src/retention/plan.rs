@@ -51,13 +51,17 @@ impl<S: Store> Broker<S> {
         let unclaimed = Share { floor: NOTHING, ..Share::default() };
         for part in kept.parts() {
             if !run.shares.contains_key(&part.topic) {
-                run.shares.insert(part.topic.clone(), unclaimed.clone());
+                // Where nothing expires, an erasure has made parts of messages that stay until space is short.
+                let stays = !self.config.retention.expires
+                    && topics.get(&part.topic).is_some()
+                    && !self.active_holds().any(|hold| self.is_held_by(hold, &part.topic));
+                run.shares.insert(part.topic.clone(), if stays { Share::default() } else { unclaimed.clone() });
             }
         }
-        let by_age = if run.plan.disk_reason == Reason::Disk {
-            run.plan.for_age.max(run.plan.for_disk)
-        } else {
-            run.plan.for_age
+        let by_age = match run.plan.disk_reason {
+            _ if !self.config.retention.expires => LogPos(0),
+            Reason::Disk => run.plan.for_age.max(run.plan.for_disk),
+            _ => run.plan.for_age,
         };
         let has_retentions = topics.has_retentions() || self.tables.topics.has_retentions();
         for topic in topics.after(None).take_while(|_| has_retentions) {

@@ -332,7 +332,7 @@ fn drain_outputs(broker: &mut Broker<LimitedStore>) -> Option<Reply<Vec<u8>>> {
     while let Some(output) = broker.poll_output() {
         match output {
             Output::Reply { reply: output_reply, .. } => reply = reply.or(Some(output_reply)),
-            Output::Store(StoreRequest::Preallocate { end, spare: 0 }) => {
+            Output::Store(StoreRequest::Preallocate { end, spare: 0, .. }) => {
                 broker.store_mut().0 = end.0;
                 broker.handle_store_completion(
                     now,

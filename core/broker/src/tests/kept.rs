@@ -252,7 +252,7 @@ fn a_retention_that_is_set_during_a_run_applies_to_it() {
     let completion = world.broker.log.store_mut().execute(write);
     world.broker.handle_store_completion(world.now, completion);
     world.run_retention(100, 80);
-    assert_eq!((world.first_segment(), world.min_max("T"), world.min_max("U")), (1, (0, 30), (0, 1)));
+    assert_eq!((world.first_segment(), world.min_max("T"), world.min_max("U")), (2, (0, 30), (0, 1)));
 }
 
 #[test]

@@ -10,6 +10,7 @@ mod dedup;
 mod deferred;
 #[cfg(feature = "grpc")]
 mod delivery;
+mod erasure;
 mod failures;
 mod history;
 mod holds;

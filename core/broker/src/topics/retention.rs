@@ -29,13 +29,13 @@ impl<S: Store> Broker<S> {
         self.replication.committed_tables().unwrap_or(&self.tables)
     }
 
-    fn reserved_ms(&self) -> i64 {
+    pub(crate) fn reserved_ms(&self) -> i64 {
         i64::from(self.config.retention.reserved_hours) * 3_600_000
     }
 
     /// Returns the default age limit in ms. The segments of a JavaScript broker do not expire.
     pub(crate) fn default_retention_ms(&self) -> i64 {
-        if cfg!(target_family = "wasm") { i64::MAX } else { self.reserved_ms() }
+        if self.config.retention.expires { self.reserved_ms() } else { i64::MAX }
     }
 
     /// Returns whether a retention asks to keep messages for longer than the log does.

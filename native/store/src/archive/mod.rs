@@ -577,6 +577,9 @@ impl Importer {
                 tables::write(&self.store_dir.files, &self.store_dir.path, table, &bytes)
             }
             Section::Log(at, mut bytes) => {
+                if at.0 == self.written_end.0.next_multiple_of(self.header.segment) {
+                    self.log.skip_to(at);
+                }
                 self.written_end = at.plus(bytes.len() as u64);
                 let latest = self.segment_times.entry(at.0 - at.0 % self.header.segment).or_insert(Unix(0));
                 let mut next = 0;

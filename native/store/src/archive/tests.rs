@@ -14,7 +14,8 @@ fn sample_store() -> (TempDir, OpenedStore<Faulty>) {
     let store = open_with(&dir.0, SIZE);
     let record = sample(LogPos(0), "U", 2, 6, b"the last of its queue");
     let target = LogPos(SIZE);
-    stored(store.backend.execute(StoreRequest::Preallocate { end: target, spare: 0 })).expect("preallocate");
+    stored(store.backend.execute(StoreRequest::Preallocate { from: LogPos(0), end: target, spare: 0 }))
+        .expect("preallocate");
     let write = StoreRequest::Write { at: LogPos(0), bytes: record, flushed: LogPos(0) };
     stored(store.backend.execute(write)).expect("written");
     store.backend.close().expect("closed");

@@ -71,6 +71,8 @@ pub struct Segments<F: FileSystem> {
     zero_fill: bool,
     /// The log position up to which disk blocks are preallocated. Starts at the end of the recovered log.
     allocated: AtomicU64,
+    /// A position after which the log has no long padding. Preallocations grow with the distance from it.
+    dense_from: AtomicU64,
     full: AtomicBool,
     shortage: Mutex<Option<Shortage>>,
     growing: Mutex<()>,
@@ -106,6 +108,7 @@ impl<F: FileSystem> Segments<F> {
             zero_fill,
             files: RwLock::new(segments),
             allocated: AtomicU64::new(0),
+            dense_from: AtomicU64::new(0),
             full: AtomicBool::new(false),
             shortage: Mutex::new(None),
             growing: Mutex::new(()),
@@ -151,6 +154,7 @@ impl<F: FileSystem> Segments<F> {
     /// except those in the `corrupt` ranges.
     pub fn on_recovered(&mut self, end: LogPos, scanned_from: LogPos, corrupt: Vec<Range<u64>>) {
         self.allocated = AtomicU64::new(end.0);
+        self.dense_from = AtomicU64::new(end.0 - end.0 % self.size);
         self.verified_from = scanned_from.0;
         self.corrupt = RwLock::new(corrupt);
     }
@@ -322,6 +326,13 @@ impl<F: FileSystem> Segments<F> {
         *unpoison(self.shortage.lock())
     }
 
+    /// Makes preallocation continue at `from`, because the log is padded up to there.
+    pub fn skip_to(&self, from: LogPos) {
+        let _growing = unpoison(self.growing.lock());
+        self.allocated.fetch_max(from.0, Ordering::AcqRel);
+        self.dense_from.fetch_max(from.0, Ordering::AcqRel);
+    }
+
     /// Preallocates disk blocks at least up to log position `end`, and leaves `keep_free` bytes of the disk.
     pub fn preallocate(&self, end: LogPos, keep_free: u64) -> io::Result<()> {
         self.allocate(end, self.zero_fill, keep_free)
@@ -357,7 +368,8 @@ impl<F: FileSystem> Segments<F> {
                 short
             } else {
                 let spare = self.fs.space(&self.dir).map_or(0, |space| space.free / 8);
-                let scaled = (from - self.first().0).min(spare) / ALLOC_STEP * ALLOC_STEP;
+                let dense = from.saturating_sub(self.first().0.max(self.dense_from.load(Ordering::Acquire)));
+                let scaled = dense.min(spare) / ALLOC_STEP * ALLOC_STEP;
                 scaled.clamp(step(ALLOC_STEP), self.size - start)
             };
             // Allocating disk blocks stalls writes to the file. An allocation that overlaps a large flush lasts as long

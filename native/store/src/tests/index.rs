@@ -46,7 +46,7 @@ impl KeyedStore {
             let n = self.at.len();
             let bytes = |at| bytes(n, at);
             let end = LogPos((self.log.end().0 + 1000).next_multiple_of(SIZE));
-            stored(backend.execute(StoreRequest::Preallocate { end, spare: 0 })).expect("preallocate");
+            stored(backend.execute(StoreRequest::Preallocate { from: LogPos(0), end, spare: 0 })).expect("preallocate");
             let capacity = |end| self.opened.log.capacity(end);
             let at =
                 self.log.append(bytes(LogPos(0)).len(), capacity, |at, out| out.extend(bytes(at))).expect("append");

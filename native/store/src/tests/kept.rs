@@ -212,6 +212,8 @@ fn an_evicted_record_is_a_cache_miss_whose_load_skips_other_records() {
 fn preallocation_leaves_the_space_for_a_copy() {
     let dir = TempDir::new();
     let store = open_with(&dir.0, SIZE);
-    let preallocate = |spare| stored(store.backend.execute(StoreRequest::Preallocate { end: LogPos(3 * SIZE), spare }));
+    let preallocate = |spare| {
+        stored(store.backend.execute(StoreRequest::Preallocate { from: LogPos(0), end: LogPos(3 * SIZE), spare }))
+    };
     assert_eq!([preallocate(1 << 60), preallocate(1)], [Err(StoreError::Full), Ok(None)]);
 }

@@ -53,8 +53,12 @@ impl Broker {
         let record = NewRecord { extra: &extra, ..NewRecord::from_record(&record, "") };
         let props = SystemProperties { light: !name.is_empty(), ..SystemProperties::parse("") };
         let (topic, len) = (self.log.topic("T"), record.size().expect("a valid size"));
-        stored(self.backend.execute(StoreRequest::Preallocate { end: self.log.end().plus(SIZE), spare: 0 }))
-            .expect("space");
+        stored(self.backend.execute(StoreRequest::Preallocate {
+            from: LogPos(0),
+            end: self.log.end().plus(SIZE),
+            spare: 0,
+        }))
+        .expect("space");
         self.log.append((topic, 0), &mut [(record, 0, &props)], len).expect("append");
     }
 
@@ -270,7 +274,8 @@ fn an_emptied_ordinary_topic_with_the_light_prefix_survives_a_rebuild() {
     const TOPIC: &str = "%LMQ%topic";
     let dir = TempDir::new();
     let store = open_with(&dir.0, SIZE);
-    stored(store.backend.execute(StoreRequest::Preallocate { end: LogPos(SIZE), spare: 0 })).expect("space");
+    stored(store.backend.execute(StoreRequest::Preallocate { from: LogPos(0), end: LogPos(SIZE), spare: 0 }))
+        .expect("space");
     let bytes = sample(LogPos(0), TOPIC, 0, 6, b"the last of its queue");
     stored(store.backend.execute(StoreRequest::Write { at: LogPos(0), bytes, flushed: LogPos(0) })).expect("write");
     store.backend.close().expect("close");

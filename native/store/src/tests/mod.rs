@@ -60,11 +60,11 @@ pub(super) fn append(store: &OpenedStore<Faulty>, offsets: std::ops::Range<u64>,
     for offset in offsets {
         let len = sample(LogPos(0), "T", 0, offset, &vec![7; body]).len();
         let needed_end = log.end().plus(2 * len as u64 + 8);
-        stored(
-            store
-                .backend
-                .execute(StoreRequest::Preallocate { end: LogPos(needed_end.0.next_multiple_of(size)), spare: 0 }),
-        )
+        stored(store.backend.execute(StoreRequest::Preallocate {
+            from: LogPos(0),
+            end: LogPos(needed_end.0.next_multiple_of(size)),
+            spare: 0,
+        }))
         .expect("preallocate");
         let fill = |at: LogPos, out: &mut Vec<u8>| out.extend(sample(at, "T", 0, offset, &vec![7; body]));
         at.push(log.append(len, |end| store.log.capacity(end), fill).expect("append"));
@@ -329,7 +329,7 @@ fn failed_flush_stops_all_writes() {
         StoreRequest::Write { at: LogPos(0), bytes: vec![1], flushed: LogPos(0) },
         StoreRequest::WriteTable { table: Table::Checkpoint, bytes: vec![1] },
         StoreRequest::WriteUnits { runs: vec![], light: LightWrite::default(), flush: true },
-        StoreRequest::Preallocate { end: LogPos(1 << 20), spare: 0 },
+        StoreRequest::Preallocate { from: LogPos(0), end: LogPos(1 << 20), spare: 0 },
     ];
     for request in requests {
         assert!(stored(store.backend.execute(request.clone())).is_err(), "{request:?}");
@@ -348,13 +348,16 @@ fn full_disk_rejects_writes_until_space_is_freed_and_serves_reads() {
     let at = append(&store, 0..3, 100);
     faults(&store).capacity.store(17 << 20, Ordering::Relaxed);
     let end = LogPos(40 << 20);
-    assert_eq!(stored(store.backend.execute(StoreRequest::Preallocate { end, spare: 0 })), Err(StoreError::Full));
+    assert_eq!(
+        stored(store.backend.execute(StoreRequest::Preallocate { from: LogPos(0), end, spare: 0 })),
+        Err(StoreError::Full)
+    );
     // The earlier `append` call preallocated the whole first segment (32 MiB), so only the space beyond it is
     // unavailable.
     assert_eq!((store.log.capacity(LogPos(32 << 20)), store.log.capacity(end)), (Capacity::Ready, Capacity::Full));
     assert!(matches!(store.log.read(at[1], 100), ReadResult::Ready(_)));
     faults(&store).capacity.store(u64::MAX, Ordering::Relaxed);
-    assert_eq!(stored(store.backend.execute(StoreRequest::Preallocate { end, spare: 0 })), Ok(None));
+    assert_eq!(stored(store.backend.execute(StoreRequest::Preallocate { from: LogPos(0), end, spare: 0 })), Ok(None));
     assert_eq!(store.log.capacity(end), Capacity::Ready);
 }
 

@@ -161,7 +161,8 @@ fn preallocation_step_grows_with_the_log() {
     let (dir, mib) = (TempDir::new(), |at: u64| LogPos(at << 20));
     let store = open_with(&dir.0, 64 << 20);
     for (wanted, allocated) in [(1, 16), (17, 32), (33, 64), (65, 128)] {
-        stored(store.backend.execute(StoreRequest::Preallocate { end: mib(wanted), spare: 0 })).expect("preallocate");
+        stored(store.backend.execute(StoreRequest::Preallocate { from: LogPos(0), end: mib(wanted), spare: 0 }))
+            .expect("preallocate");
         assert_eq!(
             (store.log.capacity(mib(allocated)), store.log.capacity(mib(allocated + 1))),
             (Capacity::Ready, Capacity::Preallocating)

@@ -234,6 +234,10 @@ fn import_from(dir: &Path, delay: DelayLevelArg, path: &Path, guard: DiskGuard) 
         io::ErrorKind::NotFound => CommandError::Usage(format!("file not found: {}", path.display())),
         _ => CommandError::Failed(format!("cannot read {}: {error}", path.display())),
     })?;
+    let guard = match path.metadata() {
+        Ok(archive) if archive.is_file() => guard.with_archive_len(archive.len()),
+        _ => guard,
+    };
     let levels = delay.message_delay_level.unwrap_or_default();
     let Imported { messages, log, warnings, broker_name } = import(dir, &mut file, levels, guard, progress_reporter())
         .map_err(|error| match error {

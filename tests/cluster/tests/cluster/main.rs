@@ -2,6 +2,7 @@
 
 mod callbacks;
 mod clients;
+mod closed_segments;
 mod consumers;
 mod deployments;
 mod history;

@@ -58,7 +58,7 @@ pub fn pair(role: Role, before: usize) -> (World, usize, usize) {
 }
 
 /// Like [`pair`], but applies `edit` to the configuration of both brokers.
-fn pair_with(role: Role, before: usize, edit: fn(&mut BrokerConfig)) -> (World, usize, usize) {
+pub fn pair_with(role: Role, before: usize, edit: fn(&mut BrokerConfig)) -> (World, usize, usize) {
     let mut world = World::new();
     let names = [world.namesrv()];
     let master = world.broker(&names, |config| {

@@ -91,6 +91,7 @@ impl Plan {
     /// Gives the topics different retentions, and makes their segments due, often just before a power failure.
     #[must_use]
     pub fn with_retentions(mut self) -> Self {
+        self.cluster.min_open = Random::salted(self.seed, "closing", 0).below(4).saturating_sub(1) * 5;
         let r = &mut Random::salted(self.seed, "retentions", 0);
         self.cluster.body = self.cluster.body.max(1000);
         let cluster = self.cluster.clone();

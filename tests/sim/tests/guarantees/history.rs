@@ -113,7 +113,11 @@ impl StoreWriter {
                 Ok(at) => break at,
                 Err(Capacity::Preallocating) => {
                     let preallocate_end = self.log.end().plus(2 * len as u64 + 16);
-                    write_result(self.backend.execute(StoreRequest::Preallocate { end: preallocate_end, spare: 0 }))?;
+                    write_result(self.backend.execute(StoreRequest::Preallocate {
+                        from: LogPos(0),
+                        end: preallocate_end,
+                        spare: 0,
+                    }))?;
                 }
                 Err(_) => return Err(APPEND_FAILED),
             }

@@ -27,6 +27,8 @@ use skylark_core::wire::request::{Admin, BridgeRequest, Group, Lite, Pop, Reques
 use skylark_core::wire::response::Response;
 use skylark_store::{Store, Table};
 
+/// The padding that a slave receives instead of asking for the next segment, in bytes.
+const MAX_SENT_PADDING: u64 = 16 << 20;
 /// The error for a refused replication connection. The protocol does not carry the master's reason.
 pub(super) const STREAM_REFUSED: &str = "the master closed the replication connection before sending data; if the master is running, check that this broker is listed in its haSlaves, and see the master's log";
 
@@ -350,13 +352,14 @@ impl<S: Store> Broker<S> {
         if !self.append_buffered(now) {
             return Admission::WouldBlock;
         }
-        let (segment, is_empty) = (self.log.segment_size(), self.log.start() == self.log.end());
+        let (segment, end, is_empty) = (self.log.segment_size(), self.log.end(), self.log.start() == self.log.end());
         let Some(stream) = self.replication.master.as_mut().and_then(|master| master.stream(conn)) else {
             return Admission::Accepted;
         };
         stream.on_received(now.mono);
         let at = LogPos(at.max(0) as u64);
-        if at != stream.next {
+        let skips_padding = at == end && end > stream.next;
+        if at != stream.next && !skips_padding {
             // If the local log is empty, reset it to start where the master's log starts.
             if is_empty && at.0.is_multiple_of(segment) {
                 self.reopen_store(now, Resync::ResetTo(at));
@@ -438,7 +441,12 @@ impl<S: Store> Broker<S> {
         // byte received. That may include a buffered partial record, which is safe because the master acks only whole
         // records. Otherwise, report only up to the last visible record. Do the same if the log is out of space,
         // because the buffer may then hold whole records that are not stored.
-        let acked = if has_capacity && visible == end { stream.next } else { visible.min(stream.next) };
+        let acked = match () {
+            // The master then skips the rest of the padding. An earlier release would refuse that, but pads less.
+            () if visible > stream.next.plus(MAX_SENT_PADDING) => visible,
+            () if has_capacity && visible == end => stream.next,
+            () => visible.min(stream.next),
+        };
         let conn = stream.conn;
         let offset = stream.poll_report(now.mono, acked);
         self.out.extend(offset.map(|end| Output::SendFrame { conn, frame: encode_slave_offset(end) }));

@@ -22,6 +22,11 @@ impl<S: Store> Broker<S> {
     /// Handles a slave's offset report. The first report on a connection sets the position at which replication starts.
     pub(crate) fn on_slave_offset(&mut self, now: Now, conn: ConnId, at: i64) {
         let Some(slave) = self.replication.slaves.get_mut(conn) else { return self.add_slave(now, conn, at) };
+        // A slave that has received a filler asks for the next segment instead of a long padding.
+        let next_segment = self.log.segment_end(slave.next);
+        if at == next_segment.0 as i64 && next_segment <= self.log.visible() && slave.next > slave.acked_offset {
+            (slave.next, slave.loading) = (next_segment, None);
+        }
         if !slave.on_report(now.mono, at) {
             return self.refuse_slave(
                 conn,
@@ -193,7 +198,7 @@ impl<S: Store> Broker<S> {
             address: slave.peer.to_string(),
             acked_offset: slave.acked_offset.0 as i64,
             next: slave.next.0 as i64,
-            in_sync: end.0.saturating_sub(slave.acked_offset.0) < self.config.max_gap,
+            in_sync: end.0.saturating_sub(slave.acked_offset.0) < self.log.padded_lag(end, self.config.max_gap),
         };
         let mut slaves: Vec<_> = self.replication.slaves.iter().map(slave).collect();
         slaves.extend(self.peer_status());

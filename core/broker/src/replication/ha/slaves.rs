@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - The data in flight to a slave is limited, so a slow slave does not exhaust the master's memory (SEC-10).
-//! - A slave can acknowledge only data that was sent to it (DEL-8).
+//! - A slave can acknowledge only data that was sent to it, and the padding that follows (DEL-8).
 
 use core::net::{IpAddr, SocketAddr};
 

@@ -7,15 +7,17 @@ use super::context::RaftContext;
 use super::peers::{Peer, PeerMessage, Peers};
 use crate::Broker;
 use crate::log::{Log, Watermark};
-use crate::raft_frame::{RaftEnvelope, RaftPayload};
+use crate::raft_frame::{RaftEnvelope, RaftPayload, UNPADDED_VERSION};
 use skylark_core::config::raft::member_name;
 use skylark_core::ids::{ConnId, LinkId, LogPos};
 use skylark_core::machine::LinkState;
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::planted::{Bug, planted};
 use skylark_core::prelude::*;
+use skylark_core::record::FILLER_MAGIC;
 use skylark_core::time::Now;
 use skylark_core::wire::body::{EmptyQueue, RaftMeta};
+use skylark_store::commit_log::FILLER_LEN;
 use skylark_store::consume_queue::ConsumeQueues;
 use skylark_store::light::LightQueues;
 use skylark_store::{CacheMiss, ReadResult, Store};
@@ -116,6 +118,12 @@ impl<S: Store> RaftContext<'_, S> {
 }
 
 impl<S: Store> Broker<S> {
+    /// Returns whether all Raft peers are known to accept an entry with a long padding.
+    pub(crate) fn peers_accept_padding(&self) -> bool {
+        let mut peers = self.replication.raft.iter().flat_map(|node| node.peers.0.values());
+        peers.all(|peer| peer.version >= Some(UNPADDED_VERSION))
+    }
+
     /// Called when the store has finished loading the log data at `at` and verifying its checksums. Resumes sending to
     /// the Raft peers that were waiting for this data.
     pub(crate) fn on_verified_for_peers(&mut self, at: LogPos) {
@@ -206,7 +214,11 @@ impl<S: Store, A> DataSource<'_, S, A> {
                 if end > self.log.watermark(Watermark::Written) {
                     return Ok(None);
                 }
-                read_range(self.log, *at, end)?
+                if peer.version < Some(UNPADDED_VERSION) {
+                    read_range(self.log, *at, end)?
+                } else {
+                    read_unpadded(self.log, *at, end)?
+                }
             }
         };
         Ok(peer.queue.pop_front().map(|queued| match queued {
@@ -240,6 +252,24 @@ fn read_range<S: Store, A>(log: &Log<S, A>, at: LogPos, end: LogPos) -> Result<V
         next = next.plus(len as u64);
     }
     Ok(bytes)
+}
+
+/// Like [`read_range`], but omits the padding after each filler.
+fn read_unpadded<S: Store, A>(log: &Log<S, A>, mut at: LogPos, end: LogPos) -> Result<Vec<u8>, LogPos> {
+    let (mut bytes, mut next) = (Vec::new(), at);
+    while log.segment_end(at) < end {
+        let header = read_range(log, next, next.plus(FILLER_LEN))?;
+        if header.ends_with(&FILLER_MAGIC.to_be_bytes()) {
+            bytes.extend(read_range(log, at, next.plus(FILLER_LEN))?);
+            at = log.segment_end(at);
+            next = at;
+        } else {
+            let size = header.first_chunk().map_or(0, |size| u32::from_be_bytes(*size));
+            next = Some(next.plus(size.into())).filter(|after| next < *after && *after < end).ok_or(next)?;
+        }
+    }
+    let rest = read_range(log, at, end)?;
+    Ok(if bytes.is_empty() { rest } else { [bytes, rest].concat() })
 }
 
 /// Encodes the next offsets of the queues that retention has emptied. A node that copies the log needs these offsets,

@@ -13,6 +13,8 @@
 //!   Raft append an entry.
 //! - This node truncates an entry that it has acknowledged only where the leader's log differs from it.
 
+use core::ops::Range;
+
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
 use super::context::RaftContext;
@@ -24,9 +26,10 @@ use skylark_core::ids::LogPos;
 use skylark_core::machine::Admission;
 use skylark_core::planted::{Bug, planted};
 use skylark_core::prelude::*;
-use skylark_core::record::NewRecord;
 use skylark_core::record::properties::SystemProperties;
 use skylark_core::record::raft_marker::{EntryMarker, EntryPayload, RAFT_TOPIC};
+use skylark_core::record::{FILLER_MAGIC, NewRecord};
+use skylark_store::commit_log::FILLER_LEN;
 use skylark_store::{Store, Table};
 
 /// Log space reserved for an entry marker (the record that ends a Raft entry), in bytes, excluding the metadata changes
@@ -195,9 +198,24 @@ impl<S: Store> RaftContext<'_, S> {
             self.log.truncate(from);
             return Err(Admission::WouldBlock);
         }
+        let segment = self.log.segment_size();
+        let pieces = || split_by_segment(at..to, log, segment);
+        // A truncation would undo the preallocation beyond a long padding, so wait for that before the first append.
+        for ((start, piece), (next, rest)) in pieces().zip(pieces().skip(1)).filter(|(_, (next, _))| *next > from) {
+            let end = start.plus(piece.len() as u64);
+            if end < next {
+                let filler = LogPos(end.0.saturating_sub(FILLER_LEN));
+                self.log.check_capacity_after_filler(filler, rest.len()).map_err(|error| match error {
+                    AppendError::Preallocating => Admission::WouldBlock,
+                    _ => Admission::Accepted,
+                })?;
+                break;
+            }
+        }
         while self.log.end() < to {
             let end = self.log.end();
-            let rest = log.get((end.0 - at.0) as usize..).unwrap_or_default();
+            let piece = pieces().take_while(|(start, _)| *start <= end).last();
+            let rest = piece.and_then(|(start, piece)| piece.get((end.0 - start.0) as usize..)).unwrap_or_default();
             let admission = match self.log.append_replicated(self.config, rest) {
                 _ if self.log.end() > end => continue,
                 Err(ReplicaAppendError::Append(AppendError::Preallocating)) => Admission::WouldBlock,
@@ -212,6 +230,30 @@ impl<S: Store> RaftContext<'_, S> {
         }
         Ok(())
     }
+}
+
+/// Splits the bytes of the log range `range` into those of each segment, with their positions. They may lack the padding.
+fn split_by_segment(range: Range<LogPos>, mut bytes: &[u8], segment: u64) -> impl Iterator<Item = (LogPos, &[u8])> {
+    let (mut at, is_padded) = (range.start, range.start.plus(bytes.len() as u64) >= range.end);
+    core::iter::from_fn(move || {
+        let rest = segment - at.0 % segment;
+        let len = if is_padded || at.plus(rest) >= range.end { rest as usize } else { len_with_filler(bytes) };
+        let piece = bytes.split_off(..len.min(bytes.len())).filter(|piece| !piece.is_empty())?;
+        let start = at;
+        at = at.plus(rest);
+        Some((start, piece))
+    })
+}
+
+/// Returns the length of the records at the start of `bytes` and of the filler after them.
+fn len_with_filler(bytes: &[u8]) -> usize {
+    let mut len = 0_usize;
+    while let Some((size, rest)) = bytes.get(len..).and_then(<[u8]>::split_first_chunk)
+        && !rest.starts_with(&FILLER_MAGIC.to_be_bytes())
+    {
+        len = len.saturating_add((u32::from_be_bytes(*size) as usize).max(1));
+    }
+    len.saturating_add(FILLER_LEN as usize)
 }
 
 /// Returns whether an append gives a committed entry another term or end position than the local log does.

@@ -159,7 +159,7 @@ impl<S: Store> Broker<S> {
                 next: matched as i64,
                 in_sync: peer.is_reachable != Some(false)
                     && (peer.is_current || matched == end.0)
-                    && end.0.saturating_sub(matched) < self.config.max_gap,
+                    && end.0.saturating_sub(matched) < self.log.padded_lag(end, self.config.max_gap),
             })
         };
         node.peers.0.iter().filter_map(status).collect()
