@@ -191,7 +191,8 @@ impl Oracle {
                 let Some(queue) = queue_index(&LiteTopic { parent: queue.topic, name }.queue()) else { return };
                 return self.on_light_consumed(broker, queue, *offset as u64);
             }
-            Request::Admin(Admin::DeleteTopic { .. }) => {
+            Request::Admin(Admin::DeleteTopic { topic }) => {
+                self.forget_retentions(broker, &|name, _| name == *topic);
                 self.light.broker(broker).deletion_received_at = Some(time);
                 Pending::Deletion { received_at: time }
             }
