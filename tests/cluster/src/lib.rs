@@ -79,6 +79,8 @@ pub struct World {
     backlogs: BTreeMap<ConnId, VecDeque<u8>>,
     /// The largest number of bytes that has waited on one connection with limited bandwidth.
     pub peak_backlog: usize,
+    /// The bytes that the connections with limited bandwidth have carried.
+    pub transmitted_bytes: usize,
     /// Connections that silently drop all data.
     black_holes: BTreeSet<ConnId>,
     /// Pairs of dialing node and target between which no new connection can be opened.
@@ -226,6 +228,7 @@ impl World {
         for (conn, backlog) in &mut self.backlogs {
             self.peak_backlog = self.peak_backlog.max(backlog.len());
             let len = limit.min(backlog.len());
+            self.transmitted_bytes += len;
             self.in_flight.push_back((*conn, backlog.make_contiguous()[..len].to_vec()));
             backlog.drain(..len);
         }

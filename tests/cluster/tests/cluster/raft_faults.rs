@@ -294,6 +294,18 @@ fn catch_up_finishes_if_each_chunk_outlasts_the_snapshot_timeout() {
     assert_eq!(elections(&world), 1);
 }
 
+#[test]
+fn catch_up_on_a_full_disk_waits_between_its_requests() {
+    let (mut world, leader, absent) = group_with_slow_catch_up();
+    world.bandwidth = Some(10_000);
+    world.as_broker(absent).store_mut().set_capacity(1 << 20);
+    world.run(20_000);
+    assert!((1 << 20..20 << 20).contains(&world.transmitted_bytes), "{} bytes", world.transmitted_bytes);
+    world.as_broker(absent).store_mut().set_capacity(1 << 30);
+    world.run(20_000);
+    assert_eq!(world.as_broker(absent).status().visible, world.as_broker(leader).status().visible);
+}
+
 fn tolerated_failures(world: &mut World, node: usize) -> u64 {
     world.as_broker(node).raft_health().expect("a Raft node").tolerated_failures
 }

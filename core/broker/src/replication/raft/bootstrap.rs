@@ -473,7 +473,10 @@ impl<S: Store> RaftContext<'_, S> {
         }
         let node = &mut *self.node;
         let NodeState::CatchingUp(catch_up) = &mut node.state else { return Admission::Accepted };
-        (catch_up.next, catch_up.retry_at) = (next, now.mono);
+        // A full disk would refuse the same chunk again at once.
+        if differs || next > at || !self.log.is_storage_full() {
+            (catch_up.next, catch_up.retry_at) = (next, now.mono);
+        }
         if next >= catch_up.target {
             let members = core::mem::take(&mut catch_up.members);
             node.state = NodeState::Recovering;
