@@ -141,7 +141,10 @@ pub fn read<F: FileSystem>(files: &F, path: &Path) -> io::Result<Vec<u8>> {
 /// Creates or overwrites a file with `bytes`, without flushing it.
 pub fn write<F: FileSystem>(files: &F, path: &Path, bytes: &[u8]) -> io::Result<F::File> {
     let file = files.open(path, true)?;
-    file.set_len(0)?;
+    // After a truncation, even of an empty file, ext4 starts a flush when the file is closed.
+    if file.size()? > 0 {
+        file.set_len(0)?;
+    }
     file.write_at(bytes, 0)?;
     Ok(file)
 }

@@ -51,7 +51,7 @@ impl<S: Store> Broker<S> {
         let unclaimed = Share { floor: NOTHING, ..Share::default() };
         for part in kept.parts() {
             if !run.shares.contains_key(&part.topic) {
-                // Where nothing expires, an erasure has made parts of messages that stay until space is short.
+                // If nothing expires, an erasure has made parts of messages that stay until space is short.
                 let stays = !self.config.retention.expires
                     && topics.get(&part.topic).is_some()
                     && !self.active_holds().any(|hold| self.is_held_by(hold, &part.topic));
