@@ -33,6 +33,8 @@ pub struct Queues {
     free: Vec<usize>,
     /// The hash of each queue's name, and its number.
     hashes: OrdMap<(u64, usize), ()>,
+    /// The queue that was last interned with each remainder of the hash. It spares most searches of a startup.
+    recent: Vec<u32>,
 }
 
 impl Queues {
@@ -47,8 +49,16 @@ impl Queues {
 
     /// Returns the number of a queue, which it adds if necessary.
     pub fn intern(&mut self, name: &str) -> usize {
+        if self.recent.len() <= 3 * self.slots.len() {
+            self.recent = vec![0; (6 * self.slots.len()).max(1)];
+        }
         let hash = hash(name);
-        self.find(name, hash).unwrap_or_else(|| {
+        let index = hash as usize % self.recent.len();
+        let number = self.recent[index] as usize;
+        if self.slots.get(number).is_some_and(|queue| *queue.name == *name && !name.is_empty()) {
+            return number;
+        }
+        let number = self.find(name, hash).unwrap_or_else(|| {
             let number = self.free.pop().unwrap_or_else(|| {
                 self.slots.push(Queue::default());
                 self.slots.len() - 1
@@ -56,7 +66,9 @@ impl Queues {
             self.slots[number].name = name.into();
             self.hashes.insert((hash, number), ());
             number
-        })
+        });
+        self.recent[index] = number as u32;
+        number
     }
 
     /// Removes one run of a part from a queue, and the queue with its last run.
