@@ -236,7 +236,12 @@ impl Trial {
 
 fn compare(prediction: &Value, result: &Value) {
     for (name, predicted) in prediction.as_object().expect("an object") {
-        let is_equal = UNPREDICTED.contains(&&**name) || result.get(name).is_none_or(|value| value == predicted);
+        // The clients keep sending, so the size of a history changes.
+        let places = |list: &Value| -> Vec<_> {
+            list.as_array().into_iter().flatten().map(|it| (it["topic"].clone(), it["broker"].clone())).collect()
+        };
+        let matches = |value| value == predicted || name == "movedHistory" && places(value) == places(predicted);
+        let is_equal = UNPREDICTED.contains(&&**name) || result.get(name).is_none_or(matches);
         assert!(is_equal, "rule 4: the dry run mispredicted `{name}`:\n{prediction}\n{result}");
     }
 }
