@@ -92,15 +92,29 @@ fn only_an_administrator_sets_times() {
 
 #[test]
 fn copy_pauses_at_the_log_limit_of_the_destination_until_a_topic_is_deleted() {
+    pause_and_continue(0);
+}
+
+#[test]
+fn copy_continues_if_history_shares_a_segment_with_the_deleted_topic() {
+    pause_and_continue(3);
+}
+
+fn pause_and_continue(history: usize) {
     let dirs = [TempDir::new(), TempDir::new()];
     let old = start(&dirs[0], &["--max-message-size=256K"]);
     let new = start(&dirs[1], &["--segment-size=1M", "--max-message-size=256K", "--max-log-bytes=4M"]);
-    for (server, topic) in [(&new, "clicks"), (&old, "orders")] {
+    let migration = Migration { from: &old.namesrv, to: &new.namesrv };
+    if history > 0 {
+        migration.at_destination("topic create audit --retention forever");
+    }
+    for (server, topic, count) in [(&new, "audit", history), (&new, "clicks", 25), (&old, "orders", 25 - 3 * history)] {
         let mut conn = server.connect();
-        for _ in 0..25 {
+        for _ in 0..count {
             conn.send(topic, 0, "", &vec![1; 100_000]).expect("a response").expect("a stored message");
         }
     }
+    assert!(migration.run("--dry-run")["warnings"].to_string().contains("the copy would pause and fail"));
     let mut command = Command::new(binary());
     command.args(["migrate", "--from", &old.namesrv, "-n", &new.namesrv]).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("run skylark");
@@ -109,8 +123,10 @@ fn copy_pauses_at_the_log_limit_of_the_destination_until_a_topic_is_deleted() {
     _ = (child.kill(), child.wait());
     assert!(is_paused && new.connect().min_offset("clicks", 0) == 0);
 
-    let migration = Migration { from: &old.namesrv, to: &new.namesrv };
     migration.at_destination("topic delete clicks --yes");
-    let report = migration.run("");
-    assert_eq!((&report["topics"][0]["destination"], &report["topics"][0]["duplicates"]), (&25.into(), &0.into()));
+    let topic = &migration.run("")["topics"][0];
+    assert_eq!((&topic["destination"], &topic["duplicates"]), (&topic["source"], &0.into()));
+    if history > 0 {
+        assert_eq!(new.connect().pull_all("audit", 0, 0).len(), history);
+    }
 }

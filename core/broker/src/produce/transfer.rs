@@ -44,7 +44,7 @@ impl<S: Store> Broker<S> {
                     "{PAUSED_REMARK} while broker {name} frees the space of deleted topics"
                 )));
             }
-            (false, _) => ("is close to maxLogBytes", "raise maxLogBytes there, or delete unused topics"),
+            (false, _) => ("is close to maxLogBytes", "raise maxLogBytes and restart it, or delete unused topics"),
             (_, false) => ("has a nearly full disk", "free disk space there"),
         };
         // The run measures the disk again.
@@ -61,14 +61,23 @@ impl<S: Store> Broker<S> {
             return false;
         }
         let (log, topics) = (&self.log, &self.tables.topics);
-        let live_bytes = |end| -> u64 {
-            let own = topics.after(None).filter(|topic| !self.is_system_topic(&topic.config.name));
-            own.map(|topic| log.topic_bytes_in(topic.key, log.start()..end)).sum()
+        let own = || topics.after(None).filter(|topic| !self.is_system_topic(&topic.config.name));
+        let live_bytes = |end| -> u64 { own().map(|topic| log.topic_bytes_in(topic.key, log.start()..end)).sum() };
+        let due_end = log.start_for_append(len).max(log.start().plus(log.segment_size()));
+        // Retention copies history as long as that leaves a segment for sends.
+        let moves_only_history = || {
+            let mut others = own().filter(|topic| !self.is_history(self.retentions_of(&topic.config.name).current));
+            self.replicas_can_keep()
+                && live_bytes(log.end()) + log.kept().disk_bytes() + 2 * log.segment_size() <= self.config.max_log_bytes
+                && others.all(|topic| {
+                    log.topic_bytes_in(topic.key, log.start()..due_end) == 0
+                        && log.kept().parts_of(&topic.config.name).next().is_none()
+                })
         };
         // A broker that keeps records copies those of every topic if that frees a large part of the log.
         let is_mostly_dead = || live_bytes(log.end()) + 2 * log.segment_size() <= log.size() / 2;
-        live_bytes(log.start_for_append(len).max(log.start().plus(log.segment_size()))) == 0
-            || topics.has_retentions() && !log.kept().is_empty() && is_mostly_dead()
+        live_bytes(due_end) == 0
+            || topics.has_retentions() && (moves_only_history() || !log.kept().is_empty() && is_mostly_dead())
     }
 
     /// Admits a send whose `messages`, given by their properties, have [`TIMES`]. Returns the times to store.

@@ -66,7 +66,7 @@ pub(super) async fn run(migration: &Migration, plan: &Plan, moved: &Moved, repor
 }
 
 /// Returns whether every destination broker lets this user keep the born and store times, and warns if not.
-async fn can_keep_times(Migration { destination, .. }: &Migration, report: &mut Report<'_>) -> Result<bool> {
+pub(super) async fn can_keep_times(Migration { destination, .. }: &Migration, report: &mut Report<'_>) -> Result<bool> {
     let status = Request::Admin(Admin::DrainStatus { query: Body(&[]) });
     // The times need the same permission as an import, and an empty import stores nothing.
     let import = Request::Admin(Admin::ImportRecords { source: "migrate", drain: None, records: Body(&[]) });
@@ -129,6 +129,7 @@ async fn wait_for_copies(bridge: &RunningBridge, topics: &[TopicPlan], (later, t
         if remaining < least_remaining {
             (least_remaining, advanced_at) = (remaining, Instant::now());
         } else if let Some((topic, cause)) = blocked.as_ref().filter(|_| advanced_at.elapsed() > STALL_TIMEOUT) {
+            let cause = cause.trim_end_matches("; the bridge keeps retrying");
             return Err(CommandError::Failed(format!("cannot copy topic {topic}: {cause}; then repeat the command")));
         }
         if printed_at.elapsed() >= PROGRESS_INTERVAL {

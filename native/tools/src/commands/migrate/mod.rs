@@ -21,6 +21,7 @@ mod pending;
 mod plan;
 mod report;
 mod settings;
+mod space;
 mod state;
 mod topic;
 mod unreadable;
@@ -196,6 +197,10 @@ impl Migration {
             index.check_expired(report);
             new_messages += index.project();
             index.check(self, plan, moved, report).await?;
+        }
+        if new_messages > 0 {
+            copy::can_keep_times(self, report).await?;
+            space::check(self, &indexes, report).await?;
         }
         let offsets = offsets::translate(self, plan, indexes.iter(), report).await?.len();
         if topics.len() == plan.topics.len() {
