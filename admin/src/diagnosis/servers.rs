@@ -98,8 +98,8 @@ pub(super) fn check_clusters(survey: &Survey, problems: &mut Vec<Problem>) {
     }
     for (cluster, _) in clusters.into_iter().filter(|(_, may_accept)| !may_accept) {
         let message = format!("no broker of cluster {cluster} accepts messages");
-        let problem =
-            Problem::degraded("no-writable-broker", cluster, message, "resolve the other problems in this list");
+        let remedy = "resolve the other problems in this list, or add a broker";
+        let problem = Problem::degraded("no-writable-broker", cluster, message, remedy);
         problems.push(problem.with_health(Health::Unavailable));
     }
 }
@@ -181,10 +181,13 @@ pub(super) fn check_broker(set: &ReplicaSet, broker: &Broker, problems: &mut Vec
         let fault = format!("refuses the keyed sends of Apache's clients, whose routes may be outdated: {topics}");
         report("keys-paused", &fault, "wait; the refusals end 45 s after the keys moved");
     }
-    if broker.is_master() && details.statistic::<String>("drainState").is_some() {
-        let remedy =
-            format!("if its command was interrupted, repeat it: skylark drain {name}, with --undo to keep the broker");
-        let note = Problem::degraded("draining", address, format!("{server} is draining"), remedy);
+    if let Some(state) = details.statistic::<String>("drainState").filter(|_| broker.is_master()) {
+        let remedy = if state == "retired" {
+            "stop it when you no longer need to read its messages".into()
+        } else {
+            format!("if its command was interrupted, repeat it: skylark drain {name}, with --undo to keep the broker")
+        };
+        let note = Problem::degraded("draining", address, format!("{server} is {state}"), remedy);
         problems.push(note.with_health(Health::Healthy));
     } else if broker.is_master() && is_read_only(details) {
         let remedy =

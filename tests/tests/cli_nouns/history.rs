@@ -128,6 +128,8 @@ fn drain_pauses_at_the_size_limit_of_the_topic_and_the_retired_store_is_readable
     let server = Server::run(&cluster.dir, &mut start(&["--read-retired-store", "true"]));
     assert_eq!(consume(Cli { namesrv: &server.namesrv, ..cli }, "audit --from earliest --count 1").len(), 1);
     assert!(server.connect().send("audit", 0, "", b"x").expect("a response").is_err());
+    let status = String::from_utf8(Cli { namesrv: &server.namesrv, ..cli }.run("status", b"").stdout).expect("UTF-8");
+    assert!(status.contains("is retired") && !status.contains("skylark drain"), "{status}");
 }
 
 /// This test also covers STO-7.

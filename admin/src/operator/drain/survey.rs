@@ -111,7 +111,9 @@ impl<H: DrainHost> Drain<'_, H> {
         if let Some(absent) = cluster.departed_brokers().await.first() {
             return Err(fail(&format!("{absent} is down; start it, or abandon its messages with `skylark retire`")));
         }
-        let source = cluster.broker(name).ok_or_else(|| fail("no such broker is registered; see `skylark status`"))?;
+        let source = cluster.broker(name).ok_or_else(|| {
+            fail("no such broker is registered; unless it is already retired, check its name with `skylark status`")
+        })?;
         for broker in cluster.brokers() {
             let Some(status) = cluster.drain_status(broker, &[]).await? else { continue };
             let own =
