@@ -31,6 +31,8 @@ pub struct Shortening {
     /// The brokers on which the retention is shortened, each with the flags that restore it.
     undo: Vec<(String, String)>,
     is_everywhere: bool,
+    /// Whether the messages stop being history, so that they no longer go last when space is short.
+    ends_history: bool,
 }
 
 impl Shortening {
@@ -56,9 +58,11 @@ impl Shortening {
             brokers if brokers.is_empty() => "Excluded messages remain recoverable for a day".into(),
             brokers => format!("Excluded messages have no day of recovery on {brokers}"),
         };
+        let rank =
+            if self.ends_history { " A broker that is full may now delete any message of the topic." } else { "" };
         let (topic, undo) = (&self.topic, self.undo_command());
         format!(
-            "warning: the new retention of topic {topic} is shorter{cost}.{uncounted} {recovery}. To undo the change, run: {undo}"
+            "warning: the new retention of topic {topic} is shorter{cost}.{uncounted}{rank} {recovery}. To undo the change, run: {undo}"
         )
     }
 
@@ -114,6 +118,8 @@ impl Cluster {
             ];
             found.undo.push((broker.name.clone(), flags.into_iter().flatten().collect::<Vec<_>>().join(" ")));
             found.topic.clone_from(&after.name);
+            let is_history = |it: Retention| it.is_set() && it.max_age_ms(0) > default_ms;
+            found.ends_history |= is_history(inherited.unwrap_or(old)) && !is_history(new);
             let counted = if let Some((storage, now)) = storage.as_ref().and_then(|it| Some((it, it.now?))) {
                 let cutoff = now.saturating_sub(new.max_age_ms(default_ms));
                 self.count_excluded(broker, storage, (cutoff, new.bytes), &mut found).await.is_ok()

@@ -154,7 +154,7 @@ pub(super) fn log_event(event: &ServerEvent) {
             warn!(used_percent = used, "disk usage is below the limit again; accepting messages");
         }
         ServerEvent::LogFull { reason } => warn!("refusing new messages, because {reason}"),
-        ServerEvent::LogRecovered => warn!("held messages no longer fill the log; accepting messages"),
+        ServerEvent::LogRecovered => warn!("the log has space again; accepting messages"),
         ServerEvent::HeldMessagesDropped { topic, messages } => {
             warn!(%topic, messages, "the log or the disk is full; dropped messages that a bridge or another holding group has not committed");
         }

@@ -121,7 +121,7 @@ impl<F: FileSystem> KeptFiles<'_, F> {
         self.read_headers(recovered)?;
         let corrupt =
             self.list()?.into_iter().filter(|id| !self.read(*id).is_ok_and(|bytes| part::is_intact(*id, &bytes)));
-        let remedy = "the broker serves its valid records, and a replica has a copy with the same name";
+        let remedy = "the broker serves its valid records, and any replica has a copy with the same name";
         let corrupt = corrupt.map(|id| format!("kept/{id} is corrupt; {remedy}"));
         Ok(corrupt.chain(self.describe_missing()?).chain(describe_gaps(recovered)).collect())
     }

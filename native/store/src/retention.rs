@@ -113,6 +113,7 @@ pub fn write_parts<F: FileSystem>(shared: &Shared<F>, write: &KeptWrite) -> io::
         KeptWrite::Put(parts) => {
             if !shared.has_kept_format.load(Ordering::Acquire) {
                 let _guard = shared.tables.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+                let is_first = !shared.kept().is_used()?;
                 shared.kept().mark_used()?;
                 tables::write(
                     files,
@@ -121,9 +122,11 @@ pub fn write_parts<F: FileSystem>(shared: &Shared<F>, write: &KeptWrite) -> io::
                     &tables::read_checkpoint(files, path)?.unwrap_or_default(),
                 )?;
                 shared.has_kept_format.store(true, Ordering::Release);
-                tracing::warn!(
-                    "raised the store's format version for its first kept messages; releases without retention per topic can no longer open it"
-                );
+                if is_first {
+                    tracing::warn!(
+                        "raised the store's format version for its first kept messages; releases without retention per topic can no longer open it"
+                    );
+                }
             }
             let lost = || shared.lost_parts.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
             shared.kept().put_counting(parts, |id| !lost().remove(&id))

@@ -105,6 +105,7 @@ fn a_shorter_retention_names_its_cost_and_can_be_undone() {
         let text = warnings(cli, &format!("topic update audit --retention default{flag}"));
         let cost = "excludes 3 messages, of which the oldest is less than an hour old";
         assert!(text.contains(cost) && text.contains("recoverable for a day") && text.contains(undo), "{text}");
+        assert!(text.contains("A broker that is full may now delete any message of the topic"), "{text}");
     }
     overwrite_log(cluster.node(0));
     assert!(cli.text("topic describe audit").contains("recoverable for 24h"));
