@@ -67,6 +67,15 @@ impl<S: Store> Broker<S> {
         is_sync.then(|| self.in_sync_slaves(end) >= required)
     }
 
+    /// Returns whether every replica can copy kept records.
+    pub(crate) fn replicas_can_keep(&self) -> bool {
+        #[cfg(feature = "raft")]
+        if let Some(node) = &self.replication.raft {
+            return node.can_keep();
+        }
+        self.replication.slaves.iter().all(|(_, slave)| slave.copies_parts)
+    }
+
     /// Returns the number of slaves that are in sync with log position `end`.
     pub(crate) fn in_sync_slaves(&self, end: LogPos) -> usize {
         self.replication.slaves.in_sync_count(end, self.log.padded_lag(end, self.config.max_gap))

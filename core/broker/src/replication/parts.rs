@@ -155,15 +155,6 @@ impl<S: Store> Broker<S> {
         is_mirrored
     }
 
-    /// Returns whether every replica can copy kept records.
-    pub(crate) fn replicas_can_keep(&self) -> bool {
-        #[cfg(feature = "raft")]
-        if let Some(node) = &self.replication.raft {
-            return node.can_keep();
-        }
-        self.replication.slaves.iter().all(|(_, slave)| slave.copies_parts)
-    }
-
     /// Continues a replica's copy of the parts.
     #[inline]
     pub(crate) fn drive_mirror(&mut self) {
