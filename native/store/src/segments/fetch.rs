@@ -32,7 +32,8 @@ impl<F: FileSystem> Segments<F> {
         };
         let reads = records.chunk_by(is_near).map(|run| {
             let ((at, len), (last, last_len)) = (run[0], run[run.len() - 1]);
-            (at, len, (last.0 - at.0) as usize + last_len)
+            // The header of a record of unknown size tells how much more to read.
+            (at, len, (last.0 - at.0) as usize + last_len.max(MIN_RECORD_BYTES))
         });
         // The disk serves these requests in parallel.
         let is_dense = records.len() > 1 && reads.clone().count() == 1;

@@ -206,6 +206,9 @@ fn an_evicted_record_is_a_cache_miss_whose_load_skips_other_records() {
         .backend
         .execute(StoreRequest::Load { id: LoadId(1), miss: CacheMiss::Records(vec![(at[100], len), (at[200], len)]) });
     assert_eq!(ready(), [true, false, true]);
+    // A drain asks for the size field of its first record.
+    store.backend.execute(StoreRequest::Load { id: LoadId(2), miss: CacheMiss::Records(vec![(at[150], 4)]) });
+    assert_eq!(ready(), [true; 3]);
 }
 
 #[test]
