@@ -89,8 +89,11 @@ impl Stage {
     pub fn new() -> Self {
         let mut world = World::new();
         world.namesrv();
+        // A restart needs a log of one segment, so the four days must not close one.
+        let min_open_ms = i64::MAX;
         for id in 1..=3 {
             world.broker(&[0], |config| {
+                config.retention.min_open_ms = min_open_ms;
                 (config.name, config.raft.group, config.raft.enabled, config.raft.id) =
                     ("a".into(), "a".into(), true, id);
                 config.raft.members = (1..=3).map(|id| (id as u64, address(id).to_string())).collect();
@@ -98,6 +101,7 @@ impl Stage {
         }
         world.broker(&[0], |config| {
             (config.name, config.segment_size, config.max_log_bytes) = ("b".into(), Some(5 << 20), 15 << 20);
+            config.retention.min_open_ms = min_open_ms;
         });
         assert_eq!([world.client(&[0]), world.client(&[0])], [PRODUCER, OPERATOR]);
         world.kill(OPERATOR);
