@@ -89,6 +89,11 @@ impl Retention {
         self.ms.unwrap_or(if self.is_set() { i64::MAX } else { default_ms }).min(FOREVER_HOURS * HOUR_MS)
     }
 
+    /// Returns whether this retention asks to keep messages for longer than a log that keeps them for `reserved_ms`.
+    pub fn is_history(self, reserved_ms: i64) -> bool {
+        self.is_set() && self.max_age_ms(0) > reserved_ms
+    }
+
     /// Returns whether this retention keeps every message that `other` keeps.
     pub fn covers(self, other: Self, default_ms: i64) -> bool {
         self.max_age_ms(default_ms) >= other.max_age_ms(default_ms)

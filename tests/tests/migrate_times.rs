@@ -91,6 +91,20 @@ fn only_an_administrator_sets_times() {
 }
 
 #[test]
+fn empty_import_of_a_dry_run_needs_no_space() {
+    const IMPORT_RECORDS: i32 = 190_038;
+    let dir = TempDir::new();
+    let server = start(&dir, &["--segment-size=1M", "--max-message-size=256K", "--max-log-bytes=4M"]);
+    let mut conn = server.connect();
+    for _ in 0..35 {
+        conn.send("clicks", 0, "", &vec![1; 100_000]).expect("a response").expect("a stored message");
+    }
+    let mut import = |records: &[u8]| conn.call(IMPORT_RECORDS, &[("source", "migrate")], records).expect("a response");
+    assert!(import(b"x").remark.contains("is close to maxLogBytes"));
+    assert_eq!(import(b"").code, 0);
+}
+
+#[test]
 fn copy_pauses_at_the_log_limit_of_the_destination_until_a_topic_is_deleted() {
     pause_and_continue(0);
 }

@@ -118,8 +118,7 @@ impl Cluster {
             ];
             found.undo.push((broker.name.clone(), flags.into_iter().flatten().collect::<Vec<_>>().join(" ")));
             found.topic.clone_from(&after.name);
-            let is_history = |it: Retention| it.is_set() && it.max_age_ms(0) > default_ms;
-            found.ends_history |= is_history(inherited.unwrap_or(old)) && !is_history(new);
+            found.ends_history |= inherited.unwrap_or(old).is_history(default_ms) && !new.is_history(default_ms);
             let counted = if let Some((storage, now)) = storage.as_ref().and_then(|it| Some((it, it.now?))) {
                 let cutoff = now.saturating_sub(new.max_age_ms(default_ms));
                 self.count_excluded(broker, storage, (cutoff, new.bytes), &mut found).await.is_ok()

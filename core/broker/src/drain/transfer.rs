@@ -131,7 +131,10 @@ impl<S: Store> Broker<S> {
     ) -> Result<(), PutError> {
         check_name("broker", source)?;
         self.check_accepts_writes()?;
-        self.check_transfer_space(bytes.len())?;
+        // A dry run tests its permission with an empty import, which must not start a retention run.
+        if !bytes.is_empty() {
+            self.check_transfer_space(bytes.len())?;
+        }
         self.check_writable()?;
         if self.drain_state() != DrainState::Active && source != self.config.name {
             return Err(self.drain_refusal().into());

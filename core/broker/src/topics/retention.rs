@@ -40,7 +40,7 @@ impl<S: Store> Broker<S> {
 
     /// Returns whether a retention asks to keep messages for longer than the log does.
     pub(crate) fn is_history(&self, retention: Retention) -> bool {
-        retention.is_set() && retention.max_age_ms(0) > self.reserved_ms()
+        retention.is_history(self.reserved_ms())
     }
 
     /// Returns the retentions of a topic. A retry or dead-letter topic without one inherits the longer ones of its sources.
