@@ -271,7 +271,7 @@ fn run_many(args: &Args) -> Result<(), String> {
         args.jobs
     );
     if !failures.is_empty() {
-        return Err(format!("{} of {seeds} seeds failed", failures.len()));
+        return Err(format!("{} of {seeds} seeds failed: {:?}", failures.len(), &failures[..failures.len().min(20)]));
     }
     match coverage.missing(if args.edge { REQUIRED_WITH_EDGES } else { REQUIRED }) {
         missing if args.marks && !missing.is_empty() => {

@@ -139,6 +139,9 @@ struct BrokerModel {
     /// The messages in `lost` for which the producer received the ack. The producer does not resend these messages, so
     /// they must never reappear.
     lost_permanently: BTreeSet<(u64, String)>,
+    /// The times at which the slave last joined, and last served messages without having joined since the master's start.
+    slave_joined_at: u64,
+    slave_served_at: u64,
     /// Time at which the broker last started.
     started_at: u64,
     /// Start time of the last successful flush.
@@ -590,6 +593,19 @@ impl Oracle {
         self.groups.iter().map(|group| group.consumed.len())
     }
 
+    /// Records that the slave of `master` has compared its log with the master's.
+    pub fn on_slave_joined(&mut self, time: u64, master: usize) {
+        self.broker(master).slave_joined_at = time;
+    }
+
+    /// Records that the slave of `master` has responded to a pull with messages.
+    pub fn on_slave_served(&mut self, time: u64, master: usize) {
+        let broker = self.broker(master);
+        if broker.slave_joined_at < broker.started_at {
+            broker.slave_served_at = time;
+        }
+    }
+
     /// Checks a message that was read by the auditor, the consumer that reads every topic at the end of the run.
     pub fn on_audit_read(&mut self, time: u64, number: u64, reported: ReportedPosition) -> CheckResult {
         if reported.queue_pos.topic == DISCARDED {
@@ -602,7 +618,7 @@ impl Oracle {
         let has_slaves = self.has_slaves;
         let broker = self.broker(reported.queue_pos.broker);
         // A slave serves the tail that its master has lost until the two have compared their logs.
-        let may_be_from_slave = has_slaves && time < broker.started_at + 1_000_000;
+        let may_be_from_slave = has_slaves && time < broker.started_at.max(broker.slave_served_at) + 1_000_000;
         if !may_be_from_slave && broker.lost_permanently.contains(&(reported.position, reported.key.clone())) {
             let description = format!("message {number} at {reported:?} was truncated from the log but reappeared");
             return Err(("STO-5", description));

@@ -454,6 +454,11 @@ impl World {
 
     /// Passes a broker's response to the oracle, which checks it for guarantee violations.
     pub fn check_reply<L>(&mut self, from: usize, call: &Call, reply: &Reply<L>) {
+        if let (Role::Slave { of }, Reply::Pulled(pulled)) = (self.nodes[from].role, reply)
+            && !pulled.slices.is_empty()
+        {
+            self.oracle.on_slave_served(self.time, of);
+        }
         let Some(node) = self.logical_broker(from) else { return };
         let check = self.oracle.check_lock_response(self.time, node, call, reply);
         self.record_check(check);

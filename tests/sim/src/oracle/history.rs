@@ -95,6 +95,13 @@ impl Oracle {
         is_covered && !was_short && !reported.contains_key(topic)
     }
 
+    /// Returns whether `node` is a slave of `broker` whose own full disk has taken its copy of the record at `position`. The
+    /// master must still have the record.
+    pub(super) fn has_slave_dropped(&self, broker: usize, node: usize, position: u64) -> bool {
+        let slave = self.brokers.get(&node).filter(|_| !self.uses_raft && node != broker);
+        slave.is_some_and(|slave| slave.history.was_short && position < slave.log_start.max(slave.pending_log_start))
+    }
+
     /// Describes a topic that lacks more messages of its retention than its broker has reported.
     pub(super) fn unreported_history(&self) -> Option<String> {
         let mut all =

@@ -300,7 +300,10 @@ impl Oracle {
             let replicas = if has_corruption { &model.replicas[..1] } else { &model.replicas[..] };
             for (index, queue) in model.queues.iter().enumerate() {
                 for (position, entry) in &queue.entries {
-                    if let Some(node) = replicas.iter().find(|node| entry.audited_on >> **node & 1 == 0)
+                    let lacks = |node: usize| entry.audited_on >> node & 1 == 0;
+                    if let Some(node) = replicas
+                        .iter()
+                        .find(|node| lacks(**node) && !self.has_slave_dropped(*broker, **node, *position))
                         && self.loss_cause(time, *broker, index, *position).is_none()
                     {
                         return Some(format!(

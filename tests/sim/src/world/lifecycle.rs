@@ -368,6 +368,7 @@ impl World {
             ServerEvent::Repaired { .. } => self.cover("corrupt record repaired"),
             ServerEvent::SlaveJoined { slave, .. } => {
                 self.cover("slave started replicating");
+                self.oracle.on_slave_joined(self.time, node);
                 if light::IS_AVAILABLE
                     && let Some(slave) = node::from_address(slave)
                 {

@@ -61,7 +61,7 @@ impl Oracle {
         if !pull.is_gap {
             self.check_unreported_skip(time, replica.broker, pull.queue, expected..pull.next)?;
         } else if pull.next >= pull.from {
-            self.check_gap(time, replica.broker, pull)?;
+            self.check_gap(time, replica, pull)?;
         } else if !self.is_deposed(replica) {
             self.check_move_back(time, replica.broker, pull)?;
         }
@@ -163,13 +163,16 @@ impl Oracle {
 
     /// Checks a gap that moves the reader forward. Messages leave a queue oldest first, so the message before the gap
     /// must be gone too.
-    fn check_gap(&mut self, time: u64, broker: usize, pull: &LightPull) -> CheckResult {
+    fn check_gap(&mut self, time: u64, Replica { broker, node }: Replica, pull: &LightPull) -> CheckResult {
         let LightPull { queue, from, next, .. } = *pull;
         let causes: Vec<_> = self.causes(time, broker, queue, from.saturating_sub(1)..next).collect();
         let is_possible = self.light_log_start(broker) > 0 || self.may_have_been_removed(broker, queue);
         // A corrupt record may precede the gap, and a rebuilt queue may start after it.
         let first_checked = if self.was_corrupted(broker) { from } else { 0 };
-        let retained = causes.iter().find(|(offset, cause)| *offset >= first_checked && cause.is_none());
+        let positions = &self.light.brokers[&broker].queues[queue].positions;
+        let retained = causes.iter().find(|(offset, cause)| {
+            *offset >= first_checked && cause.is_none() && !self.has_slave_dropped(broker, node, positions[offset])
+        });
         if retained.is_some() || from == next || !is_possible && !self.was_corrupted(broker) {
             return Err(("DEL-1", format!("gap from {from} to {next} without a cause; retained: {retained:?}")));
         }
