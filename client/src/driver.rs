@@ -291,8 +291,8 @@ impl Shared {
                 inbox.discard(|source| covers(&queue, source));
                 inbox.cancel_handlers(CancelReason::QueueLost, |source, _| covers(&queue, source));
             }),
-            Event::LeaseLost { consumer, queue, offset } => {
-                state.update_inbox(consumer, |inbox, _| inbox.lose_job(&queue, offset));
+            Event::LeaseLost { consumer, queue, offset, is_skipped } => {
+                state.update_inbox(consumer, |inbox, _| inbox.lose_job(&queue, offset, is_skipped));
             }
             Event::Warning { text, .. } => warn!("{text}"),
             Event::ConsumerError { consumer, error } => state.update_inbox(consumer, |inbox, _| {

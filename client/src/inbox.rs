@@ -125,11 +125,15 @@ impl Inbox {
         self.items.retain(|item| !matches!(item, Item::Message(queue, _) if is_selected(queue)));
     }
 
-    /// Drops or cancels a job whose lease is lost.
-    pub(crate) fn lose_job(&mut self, queue: &MessageQueue, offset: u64) {
-        warn!(
-            "lost the lease of the job at offset {offset} of {queue}, which may run again; check the connection, or raise the lease"
-        );
+    /// Drops or cancels a job whose lease is lost, or a message that an operator has skipped.
+    pub(crate) fn lose_job(&mut self, queue: &MessageQueue, offset: u64, is_skipped: bool) {
+        if is_skipped {
+            warn!("an operator has skipped the message at offset {offset} of {queue}, which is now a dead letter");
+        } else {
+            warn!(
+                "lost the lease of the job at offset {offset} of {queue}, which may run again; check the connection, or raise the lease"
+            );
+        }
         self.items
             .retain(|item| !matches!(item, Item::Message(source, job) if source == queue && job.offset == offset));
         self.cancel_handlers(CancelReason::QueueLost, |source, at| source == queue && at == offset);

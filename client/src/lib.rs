@@ -202,6 +202,12 @@ impl Client {
         WorkerBuilder::new(self.consumer(group, topic))
     }
 
+    /// Like [`Self::worker`], in the topic's default group `skylark-jobs-TOPIC`. There, a job that no worker's filter
+    /// matches waits for one.
+    pub fn default_worker(&self, topic: &str) -> WorkerBuilder {
+        self.worker(&format!("{}{topic}", skylark_core::wire::names::WORKER_GROUP_PREFIX), topic)
+    }
+
     /// Returns a builder for a [broadcast](ConsumerBuilder::broadcast) consumer of `topic` that joins no group. Brokers
     /// store nothing for it, and it needs no permission on a group. With [`ConsumerBuilder::lite`], it reads one lite
     /// topic.

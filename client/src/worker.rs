@@ -27,9 +27,20 @@ impl WorkerBuilder {
         Self { run: self.run.concurrency(jobs), ..self }
     }
 
-    /// Sets how often a job runs again after it fails or crashes its worker. Defaults to 16.
+    /// Sets how often a job runs again after it fails or crashes its worker. Defaults to the group's setting, which is
+    /// 16 unless an administrator has changed it.
     pub fn retries(self, times: u32) -> Self {
         Self { consumer: self.consumer.retries(times), ..self }
+    }
+
+    /// Runs only the jobs with one of the tags in an expression such as `"a || b"`. The others go to the group's workers that match them.
+    pub fn tags(self, expression: &str) -> Self {
+        Self { consumer: self.consumer.tags(expression), ..self }
+    }
+
+    /// Runs only the jobs whose properties satisfy an SQL92 expression. See [`Self::tags`].
+    pub fn sql(self, condition: &str) -> Self {
+        Self { consumer: self.consumer.sql(condition), ..self }
     }
 
     /// Sets the delay after a failed attempt. Attempts are counted from 1. By default, the delay grows from 10 seconds to

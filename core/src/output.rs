@@ -205,8 +205,7 @@ pub enum ServerEvent {
         /// The remote addresses of the two connections.
         addresses: [core::net::SocketAddr; 2],
     },
-    /// Two members of a consumer group have different subscriptions. The most recent subscription applies to the whole
-    /// group, so members miss messages.
+    /// Two members of a consumer group have different subscriptions, and one of them makes the other miss messages.
     SubscriptionConflict {
         group: String,
         /// The client ids of the two members.

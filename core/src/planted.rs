@@ -67,6 +67,8 @@ bugs! {
     HalfVisible,
     /// Planted bug: a popped message that is not acknowledged in time is never redelivered.
     ForgottenPop,
+    /// Planted bug: a pop discards the messages that only another worker's filter matches.
+    FilterDiscardsJobs,
     /// Planted bug: a slave starts replicating without first comparing its log with the master's.
     LogsNotCompared,
     /// Planted bug: a master with synchronous replication acknowledges messages that no slave has.

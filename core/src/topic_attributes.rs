@@ -13,7 +13,8 @@ use crate::wire::body::transfer::{ARRIVED_AT, is_transfer_attribute};
 use crate::wire::codes::Code;
 use crate::wire::reply::Refusal;
 
-const MESSAGE_TYPE: &str = "message.type";
+/// The attribute that holds a topic's message type.
+pub const MESSAGE_TYPE: &str = "message.type";
 const RESERVE_TIME: &str = "reserve.time";
 const RESERVE_BYTES: &str = "reserve.bytes";
 const LITE_EXPIRATION: &str = "lite.topic.expiration";

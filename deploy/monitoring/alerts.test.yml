@@ -366,7 +366,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, cluster: c, consumer_group: g}
             exp_annotations:
-              summary: "One message blocks an ordered queue of group g. `skylark status` names it."
+              summary: "One message blocks a queue of group g. `skylark status` names it."
       - {alertname: SkylarkSubscriptionConflict, eval_time: 14m, exp_alerts: []}
       - alertname: SkylarkSubscriptionConflict
         eval_time: 15m

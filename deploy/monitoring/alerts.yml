@@ -114,6 +114,11 @@ groups:
           sum by (cluster, consumer_group) (skylark_consumer_recent_failures) >= 3
           and sum by (cluster, consumer_group) (skylark_consumer_recent_failures)
             >= 0.25 * sum by (cluster, consumer_group) (skylark_consumer_recent_deliveries)
+          or max by (cluster, consumer_group) (
+            sum by (cluster, consumer_group, topic) (skylark_subscription_recent_failures) >= 3
+            and sum by (cluster, consumer_group, topic) (skylark_subscription_recent_failures)
+              >= 0.25 * sum by (cluster, consumer_group, topic) (skylark_subscription_recent_deliveries)
+          )
         labels: {severity: critical}
         annotations:
           summary: "Group {{ $labels.consumer_group }} fails its deliveries. `skylark group describe` shows the errors."
@@ -122,7 +127,7 @@ groups:
         expr: max by (cluster, consumer_group) (skylark_consumer_blocked_milliseconds) >= 40 * 1000
         labels: {severity: critical}
         annotations:
-          summary: "One message blocks an ordered queue of group {{ $labels.consumer_group }}. `skylark status` names it."
+          summary: "One message blocks a queue of group {{ $labels.consumer_group }}. `skylark status` names it."
 
       - alert: SkylarkSubscriptionConflict
         expr: max by (cluster, consumer_group) (skylark_consumer_conflict) == 1

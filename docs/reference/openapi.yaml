@@ -25,6 +25,7 @@ paths:
         - $ref: "#/components/parameters/key"
         - $ref: "#/components/parameters/orderKey"
         - $ref: "#/components/parameters/delayMs"
+        - $ref: "#/components/parameters/priority"
         - $ref: "#/components/parameters/properties"
         - $ref: "#/components/parameters/idempotencyKey"
       requestBody: { $ref: "#/components/requestBodies/Message" }
@@ -57,6 +58,7 @@ paths:
         - $ref: "#/components/parameters/key"
         - $ref: "#/components/parameters/orderKey"
         - $ref: "#/components/parameters/delayMs"
+        - $ref: "#/components/parameters/priority"
         - $ref: "#/components/parameters/properties"
         - $ref: "#/components/parameters/idempotencyKey"
       requestBody: { $ref: "#/components/requestBodies/Message" }
@@ -222,6 +224,11 @@ components:
       name: delayMs
       in: query
       description: Delivers the message after this many milliseconds.
+      schema: { type: integer, format: int64, minimum: 0, maximum: 4294967295 }
+    priority:
+      name: priority
+      in: query
+      description: The level in a priority topic.
       schema: { type: integer, format: int64, minimum: 0, maximum: 4294967295 }
     properties:
       name: properties

@@ -46,6 +46,7 @@ const SEND: SendMessage<'_> = SendMessage {
     batch: false,
     attempt: None,
     after: None,
+    is_any_queue: false,
     body: &[],
 };
 
@@ -182,6 +183,7 @@ impl Workload {
                 batch: is_batch,
                 attempt,
                 after: None,
+                is_any_queue: false,
                 body: if is_batch { &batch_body } else { &text },
                 ..SEND
             });

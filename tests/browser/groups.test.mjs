@@ -127,12 +127,12 @@ test("conflicting subscriptions and broadcasting are explained", async (t) => {
   const other = await connectHere(server);
   t.after(() => other.close());
   other.consumer("reports", { group: "screens", broadcast: true });
-  other.consumer("parcels", { group: "mixed" });
-  // A client sends a heartbeat for each consumer, and a second one after the conflict would clear it.
+  // A consumer that selects its own queues cannot leave messages to another filter.
+  other.consumer("parcels", { group: "mixed", tags: "small", allocate: (queues) => queues });
   for (const group of ["screens", "mixed"]) {
     await waitFor(group, async () => (await operator.describeGroup(group).catch(() => undefined))?.members.length);
   }
-  const second = client.consumer("reports", { group: "mixed" });
+  const second = client.consumer("parcels", { group: "mixed" });
   t.after(() => second.close());
   await openGroup("mixed", "consumers");
   await expectText(byId("conflict"), /different subscriptions/);

@@ -104,7 +104,9 @@ test("the guide's jobs survive deploys, killed workers, a failover and jobs that
     await nodes[roles.findIndex((status) => status.includes("LEADER"))].kill();
   }
   const dead = [];
-  void client.consumer("%DLQ%mailers", { broadcast: true, from: "first" }).run((letter) => dead.push(letter));
+  void client
+    .consumer("%DLQ%skylark-jobs-emails", { broadcast: true, from: "first" })
+    .run((letter) => dead.push(letter));
   await waitFor("all jobs and dead letters", () => finished() === 2 * JOBS && dead.length >= 3, TIMEOUT_MS);
   const causes = dead.map(({ dedupKey, properties }) => `${dedupKey} ${properties.DLQ_CAUSE}`).sort();
   assert.deepEqual(

@@ -5,8 +5,11 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { root } from "./support.mjs";
 
-const [, section] = /^## Three ways to use it\n(.*?)^## /ms.exec(readFileSync(join(root, "README.md"), "utf8"));
+const readme = readFileSync(join(root, "README.md"), "utf8");
+const [, section] = /^## Three ways to use it\n(.*?)^## /ms.exec(readme);
 const blocks = Array.from(section.matchAll(/^```\w+\n(.*?)^```/gms), ([, code]) => code);
 assert.equal(blocks.length, 3, "the tests must run each example of the README");
 
 export const [SHELL_EXAMPLE, CLIENT_EXAMPLE, TAB_EXAMPLE] = blocks;
+
+export const [, WORKER_EXAMPLE] = /^## Background jobs\n.*?^```js\n(.*?)^```/ms.exec(readme);

@@ -8,7 +8,7 @@ import { after, test } from "node:test";
 import { promisify } from "node:util";
 import { editorOf } from "./editor-support.mjs";
 import { installPackage, installRuntime } from "./install.mjs";
-import { CLIENT_EXAMPLE, SHELL_EXAMPLE, TAB_EXAMPLE } from "./readme-support.mjs";
+import { CLIENT_EXAMPLE, SHELL_EXAMPLE, TAB_EXAMPLE, WORKER_EXAMPLE } from "./readme-support.mjs";
 import { serveSite } from "./site-support.mjs";
 import { binary, folder, launch, openPage, serve, servePackage, waitFor } from "./support.mjs";
 
@@ -49,11 +49,13 @@ test("the command-line example, and then the JavaScript example on the same serv
   await assertPrintsEdit(CLIENT_EXAMPLE, "hello", (source) => runInNode(source, server));
 });
 
-test("the JavaScript example on the development server", async (t) => {
+test("the JavaScript and worker examples on the development server", async (t) => {
   const [home, program] = [folder(), join(project.path, "node_modules/.bin/skylark-mq")];
   const server = await serve(home, [program, "up", "--port", "0", "--dir", home.path], {}, node);
   t.after(server.stop);
   await assertPrintsEdit(CLIENT_EXAMPLE, "hello", (source) => runInNode(source, server));
+  const closeAfterJob = "const { log } = console; console.log = (text) => { log(text); void client.close(); };";
+  await assertPrintsEdit(WORKER_EXAMPLE, "hello", (source) => runInNode(source + closeAfterJob, server));
 });
 
 test("the tab example in a page that is reloaded", async (t) => {

@@ -4,6 +4,7 @@
 // A body is "SENDER KIND KEY NUMBER". A sender repeats a message until it is acknowledged, as an application would.
 
 import assert from "node:assert/strict";
+import { fork } from "node:child_process";
 import { once, setMaxListeners } from "node:events";
 import { readFileSync } from "node:fs";
 import http from "node:http";
@@ -37,6 +38,8 @@ export class ShopLoad {
   #report;
   #npm;
   #worker;
+  #isMixed;
+  #member;
 
   /** An empty `caFile` disables TLS. `report` gets events whose `kind` is `acked`, `failed`, `received`, `gap` or `error`. */
   constructor(namesrvs, caFile, kinds, intervalMs, report) {
@@ -46,7 +49,8 @@ export class ShopLoad {
     setMaxListeners(0, this.#stop.signal);
   }
 
-  async start({ timeout, hasUsers = true } = {}) {
+  async start({ timeout, hasUsers = true, isMixed = false } = {}) {
+    this.#isMixed = isMixed;
     this.#auth = hasUsers ? `${USER}:${SECRET}` : undefined;
     await this.#startNpm({ timeout });
     this.#startHttp();
@@ -67,12 +71,37 @@ export class ShopLoad {
       if (job.reconsumeTimes === 0 && job.text().includes("key0")) throw new Error("the first attempt fails");
       this.#received("npm", job.text());
     };
-    const options = { group: "shop-npm-jobs", concurrency: 4, backoff: () => BACKOFF_MS };
+    const options = { group: this.#isMixed ? undefined : "shop-npm-jobs", concurrency: 4, backoff: () => BACKOFF_MS };
     this.#worker = this.#npm.worker(TOPICS.job, handler, options);
+    this.startMember();
   }
 
   stopWorker() {
+    this.stopMember();
     return this.#worker.close();
+  }
+
+  /** Keeps a second member of the worker's group running. Each of its processes has the next mode. */
+  startMember(turn = 0) {
+    if (!this.#isMixed) return;
+    const options = { urls: this.#urls(), connect: this.#connectOptions(), topic: TOPICS.job, turn };
+    const member = fork(new URL("shop-member.mjs", import.meta.url), [JSON.stringify(options)], { stdio: "ignore" });
+    member.on("message", (body) => this.#received("npm", body));
+    member.on("exit", () => this.#member === member && this.startMember(turn + 1));
+    this.#member = member;
+  }
+
+  stopMember() {
+    this.#member?.kill();
+    this.#member = undefined;
+  }
+
+  #urls() {
+    return this.#namesrvs.map((address) => `tcp://${address}`);
+  }
+
+  #connectOptions() {
+    return { tls: !!this.#ca, ca: this.#ca, accessKey: USER, secretKey: SECRET, wait: true };
   }
 
   #received(client, body) {
@@ -105,8 +134,7 @@ export class ShopLoad {
   }
 
   async #startNpm(producerOptions) {
-    const urls = this.#namesrvs.map((address) => `tcp://${address}`);
-    this.#npm = await connect(urls, { tls: !!this.#ca, ca: this.#ca, accessKey: USER, secretKey: SECRET, wait: true });
+    this.#npm = await connect(this.#urls(), this.#connectOptions());
     for (const [topic, options] of [
       [TOPICS.plain, { group: "shop-npm" }],
       [TOPICS.keyed, { group: "shop-npm-ordered", ordered: true }],
@@ -118,7 +146,7 @@ export class ShopLoad {
     }
     const producer = this.#npm.producer(producerOptions);
     this.#startSenders("npm", async (kind, key, body) => {
-      const fields = { delayed: { delay: DELAY_MS }, lite: { lite: key } }[kind];
+      const fields = { delayed: { delay: DELAY_MS }, lite: { lite: key }, job: { tag: key } }[kind];
       const sent = await producer.send({ topic: TOPICS[kind], body, ...fields }, kind === "keyed" ? { by: key } : {});
       assert.equal(sent.status, "SEND_OK");
       return sent.queue.broker;

@@ -51,6 +51,7 @@ mod message_states;
 mod migrate_cutover;
 mod migrate_interop;
 mod migrate_times;
+mod mixed_groups;
 mod mqadmin;
 mod one_port;
 mod operations;

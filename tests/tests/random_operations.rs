@@ -57,7 +57,7 @@ fn cluster_survives_its_operator() {
 
 fn run_seed(seed: u64, previous_release: Option<PathBuf>) {
     let (java, mut seeds) = (Java::Soak.prepare(), Random::new(seed));
-    let features = Features::draw(&mut seeds);
+    let features = Features::draw(&mut seeds, seed);
     println!("\ncargo xtask soak random_operations --seed {seed}\n{features:?}");
     let mut trial = Trial {
         load: Load::default(),
@@ -95,10 +95,12 @@ struct Features {
     fifo: bool,
     /// Whether the clients use TLS.
     tls: bool,
+    /// Whether the npm worker has a second member in its group, which has a filter, changes its mode and crashes.
+    mixed: bool,
 }
 
 impl Features {
-    fn draw(random: &mut Random) -> Self {
+    fn draw(random: &mut Random, seed: u64) -> Self {
         Self {
             namesrvs: 1 + random.below(2),
             users: !random.one_in(8),
@@ -106,6 +108,7 @@ impl Features {
             retention: random.one_in(2),
             fifo: random.one_in(4),
             tls: random.one_in(8),
+            mixed: seed.is_multiple_of(2),
         }
     }
 }

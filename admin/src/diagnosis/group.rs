@@ -2,13 +2,13 @@
 //! groups.
 
 use serde_json::Value;
-use skylark_core::wire::body::activity::{DeliveryError, GroupActivity, QueueHead};
+use skylark_core::wire::body::activity::{DeliveryError, GroupActivity, QueueHead, TopicActivity};
 use skylark_core::wire::names::BRIDGE_GROUP_PREFIX;
 
 use crate::json::{object, queue_ref};
 use crate::pluralize;
 
-/// A group fails if at least this many of its recent deliveries, and this percentage of them, have failed.
+/// A group or one of its topics fails if at least this many of its recent deliveries, and this percentage of them, have failed.
 const MIN_FAILURES: u64 = 3;
 const FAILING_PERCENT: u64 = 25;
 /// The time at one message after which an ordered queue is blocked.
@@ -31,7 +31,7 @@ skylark_core::named_enum! {
         CatchingUp = "catchingUp",
         IdleConsumers = "idleConsumers",
         Slow = "slow",
-        /// The group lags, and the brokers have no history that explains it.
+        /// The lag is steady, or the brokers have no history that explains it.
         Behind = "behind",
         /// No fault was found, but a broker or a value is missing.
         Unknown = "unknown",
@@ -79,6 +79,10 @@ impl GroupDiagnosis {
         for (highest, own) in [(&mut all.blocked, part.blocked), (&mut all.hottest, part.hottest)] {
             *highest = own.into_iter().chain(highest.take()).max_by_key(|queue| queue.value);
         }
+        // The broker with the oldest waiting message most likely has the one that holds the others up.
+        if all.stalled.is_none() || part.stalled.is_some() && part.waiting_ms > all.waiting_ms {
+            all.stalled = part.stalled;
+        }
         self.is_partial |= part.waiting_ms.is_none();
         all.waiting_ms = all.waiting_ms.max(part.waiting_ms);
         all.lag_change = all.lag_change.zip(part.lag_change).map(|(a, b)| a + b);
@@ -89,6 +93,17 @@ impl GroupDiagnosis {
         all.queues += part.queues;
         all.recent_deliveries += part.recent_deliveries;
         all.recent_failures += part.recent_failures;
+        for own in part.topics {
+            let Some(topic) = all.topics.iter_mut().find(|topic| topic.topic == own.topic) else {
+                all.topics.push(own);
+                continue;
+            };
+            topic.attempts = topic.attempts.max(own.attempts);
+            topic.is_missing &= own.is_missing;
+            topic.recent_deliveries += own.recent_deliveries;
+            topic.recent_failures += own.recent_failures;
+            topic.unmatched += own.unmatched;
+        }
         all.unused_topics.retain(|topic| !part.unused_topics.contains(topic));
         all.unused_topics.extend(part.unused_topics);
         for error in part.errors {
@@ -103,15 +118,15 @@ impl GroupDiagnosis {
 
     pub fn is_lagging(&self) -> bool {
         let it = &self.activity;
-        it.lag > 0 && (it.consumers == 0 || it.waiting_ms > Some(KEEPING_UP_MS))
+        // Messages that no filter matches have their own warning.
+        let unmatched: u64 = it.topics.iter().filter(|_| it.consumers > 0).map(|topic| topic.unmatched).sum();
+        it.lag > unmatched && (it.consumers == 0 || it.waiting_ms > Some(KEEPING_UP_MS))
     }
 
     pub fn cause(&self) -> Cause {
         let it = &self.activity;
         match () {
-            () if it.recent_failures >= MIN_FAILURES
-                && 100 * it.recent_failures >= FAILING_PERCENT * it.recent_deliveries =>
-            {
+            () if is_failing(it.recent_failures, it.recent_deliveries) || self.failing_topic().is_some() => {
                 Cause::Failing
             }
             () if self.blocked().is_some() => Cause::Blocked,
@@ -135,20 +150,66 @@ impl GroupDiagnosis {
             _ if it.committed == Some(0) => Cause::Stalled,
             Some(..0) => Cause::CatchingUp,
             _ if (1..it.consumers).contains(&it.queues) => Cause::IdleConsumers,
-            Some(_) => Cause::Slow,
-            None => Cause::Behind,
+            // Consumers commit every 5 s, so a steady lag varies by a third of the commits of 15 s.
+            Some(change) if change as u64 > it.committed.map_or(0, |count| count.div_ceil(3)) => Cause::Slow,
+            _ => Cause::Behind,
         }
     }
 
     fn blocked(&self) -> Option<&QueueHead> {
-        self.activity.blocked.as_ref().filter(|queue| queue.value >= BLOCKED_MS)
+        self.activity.blocked_queue().filter(|queue| queue.value >= BLOCKED_MS)
+    }
+
+    /// Returns a topic that fails while another one of the group does not.
+    fn failing_topic(&self) -> Option<&TopicActivity> {
+        let it = &self.activity;
+        let works =
+            |it: &TopicActivity| it.recent_deliveries > 0 && !is_failing(it.recent_failures, it.recent_deliveries);
+        let mut topics = it.topics.iter().filter(|_| it.topics.iter().any(works));
+        topics.find(|topic| is_failing(topic.recent_failures, topic.recent_deliveries))
+    }
+
+    /// Returns the recent failures and deliveries of the failing topic, or else of the group.
+    fn recent(&self) -> (u64, u64) {
+        let all = (self.activity.recent_failures, self.activity.recent_deliveries);
+        self.failing_topic().map_or(all, |topic| (topic.recent_failures, topic.recent_deliveries))
+    }
+
+    /// Returns the kind, the fault and the remedy of each warning about one of the group's topics.
+    pub fn topic_warnings(&self) -> Vec<(&'static str, &TopicActivity, String, String)> {
+        let (it @ GroupActivity { group, .. }, mut all) = (&self.activity, Vec::new());
+        for row @ TopicActivity { topic, attempts, unmatched, .. } in &it.topics {
+            if row.is_missing && !self.is_partial {
+                let fault = format!("subscribes to topic {topic}, which does not exist");
+                all.push(("group-topic-missing", row, fault, "check the name, create the topic, or send to it".into()));
+            }
+            if *unmatched > 0 {
+                let fault = format!(
+                    "has {} of {topic} that no consumer's filter matches",
+                    pluralize(*unmatched, "waiting message")
+                );
+                all.push((
+                    "group-unmatched",
+                    row,
+                    fault,
+                    "start a consumer with matching tags, or one without a filter".into(),
+                ));
+            }
+            if *attempts >= MIN_FAILURES && it.retrying != Some(0) && self.cause() != Cause::Failing {
+                let fault = format!("has a message of {topic} that has failed {attempts} times");
+                let remedy = format!("fix the consumer; to see its errors, run: skylark group describe {group}");
+                all.push(("group-retrying", row, fault, remedy));
+            }
+        }
+        all
     }
 
     /// Returns the message that most likely holds the group back.
     pub fn head(&self) -> Option<&QueueHead> {
         match self.cause() {
-            Cause::Failing | Cause::Blocked => self.activity.blocked.as_ref(),
-            Cause::HotQueue | Cause::Stalled => self.activity.hottest.as_ref(),
+            Cause::Failing | Cause::Blocked => self.activity.blocked_queue(),
+            Cause::Stalled => self.activity.stalled.as_ref().or(self.activity.hottest.as_ref()),
+            Cause::HotQueue => self.activity.hottest.as_ref(),
             _ => None,
         }
     }
@@ -158,8 +219,11 @@ impl GroupDiagnosis {
         let it @ GroupActivity { group, consumers, queues, .. } = &self.activity;
         let QueueHead { broker, offset, queue, topic, value } = self.head().cloned().unwrap_or_default();
         let place = format!("queue {queue} of {topic} on {broker}");
+        // With the offset of a queue that stands still, a repeated command cannot skip a second message.
+        let is_still = self.blocked().is_some() || self.cause() == Cause::Stalled;
+        let guard = if is_still { format!(" --offset {offset}") } else { String::new() };
         let skip = format!(
-            "to see or skip the next message, run: skylark group skip {group} --topic {topic} --broker {broker} --queue {queue}"
+            "to see or skip the next message, run: skylark group skip {group} --topic {topic} --broker {broker} --queue {queue}{guard}"
         );
         // A broker that counts no failures cannot skip either.
         let skip = if it.failures.is_some() { skip } else { format!("its next message is at offset {offset}") };
@@ -174,10 +238,11 @@ impl GroupDiagnosis {
                 let errors: Vec<_> = it.errors.iter().map(Self::describe_error).collect();
                 let retrying =
                     it.retrying.map_or_else(|| "an unknown number of messages".into(), |n| pluralize(n, "message"));
-                let (failures, deliveries, errors) = (it.recent_failures, it.recent_deliveries, errors.join("; "));
+                let ((failures, deliveries), errors) = (self.recent(), errors.join("; "));
+                let source = self.failing_topic().map(|it| format!(" from {}", it.topic)).unwrap_or_default();
                 (
                     format!(
-                        "has failed {failures} of its last {deliveries} deliveries, with {retrying} to retry: {errors}"
+                        "has failed {failures} of its last {deliveries} deliveries{source}, with {retrying} to retry: {errors}"
                     ),
                     fix,
                 )
@@ -201,6 +266,9 @@ impl GroupDiagnosis {
             ),
             Cause::Slow => {
                 lags("its consumers are slower than the producers", "reduce the processing time, or add consumers")
+            }
+            Cause::Behind if it.lag_change.is_some() => {
+                lags("its lag is steady", "if that is too high, reduce the processing time, or add consumers")
             }
             Cause::Behind => lags("its consumers are slow or blocked", "check the consumers"),
             Cause::Unknown => plain("has an unknown state, because a broker's figures are missing"),
@@ -235,8 +303,10 @@ impl GroupDiagnosis {
             object([("queue", queue_ref(&at.topic, &at.broker, at.queue as i32)), ("offset", at.offset.into())])
         };
         // Some brokers may report failures while others cannot.
-        let recent = (it.failures.is_some() || it.recent_failures > 0)
-            .then(|| object([("deliveries", it.recent_deliveries.into()), ("failures", it.recent_failures.into())]));
+        let all = (it.recent_failures, it.recent_deliveries);
+        let (failures, deliveries) = if is_failing(all.0, all.1) { all } else { self.recent() };
+        let recent = (it.failures.is_some() || failures > 0)
+            .then(|| object([("deliveries", deliveries.into()), ("failures", failures.into())]));
         object([
             ("cause", self.cause().name().into()),
             ("isLagging", self.is_lagging().into()),
@@ -245,12 +315,17 @@ impl GroupDiagnosis {
             ("waitingMs", it.waiting_ms.filter(|ms| *ms > 0 || !self.is_partial).into()),
             ("lagChange", it.lag_change.into()),
             ("recent", recent.into()),
+            ("failingTopic", self.failing_topic().map(|it| &*it.topic).into()),
             ("retrying", it.retrying.into()),
             ("errors", it.errors.iter().map(error).collect()),
             ("head", self.head().map(head).into()),
             ("unusedTopics", it.unused_topics.clone().into()),
         ])
     }
+}
+
+const fn is_failing(failures: u64, deliveries: u64) -> bool {
+    failures >= MIN_FAILURES && 100 * failures >= FAILING_PERCENT * deliveries
 }
 
 pub(super) fn unused_remedy(group: &str, topic: &str) -> String {
@@ -280,9 +355,31 @@ mod tests {
             (r#""consumers":3,"lagChange":1"#, Cause::IdleConsumers),
             (r#""consumers":2,"lagChange":1,"recentDeliveries":13,"recentFailures":3"#, Cause::Slow),
             (r#""consumers":2,"recentDeliveries":12,"recentFailures":3"#, Cause::Failing),
+            (r#""consumers":2,"lagChange":5,"committed":15"#, Cause::Behind),
+            (r#""consumers":2,"lagChange":6,"committed":15"#, Cause::Slow),
+            (r#""consumers":1,"committed":0,"stalled":{"value":59999}"#, Cause::Stalled),
+            (r#""consumers":1,"committed":9,"stalled":{"value":60000}"#, Cause::Blocked),
         ] {
             assert_eq!(diagnose(&[&format!(r#""lag":100,"queues":2,"waitingMs":10001,{fields}"#)]).cause(), cause);
         }
+    }
+
+    #[test]
+    fn quiet_topic_that_fails_is_not_hidden_by_a_busy_one() {
+        let topics = r#""topics":[{"topic":"orders","recentDeliveries":4000},{"topic":"refunds","recentDeliveries":2,"recentFailures":2}]"#;
+        let report = format!(r#""recentDeliveries":4002,"recentFailures":2,"failures":2,{topics}"#);
+        assert_ne!(diagnose(&[&report]).cause(), Cause::Failing);
+        assert!(
+            diagnose(&[&report, &report]).explain().0.starts_with("has failed 4 of its last 4 deliveries from refunds")
+        );
+    }
+
+    #[test]
+    fn topic_is_missing_only_if_no_broker_has_it() {
+        let [missing, present] =
+            [true, false].map(|it| format!(r#""waitingMs":0,"topics":[{{"topic":"t","missing":{it}}}]"#));
+        assert_eq!(diagnose(&[&missing, &missing]).topic_warnings()[0].0, "group-topic-missing");
+        assert!(diagnose(&[&missing, &present]).topic_warnings().is_empty());
     }
 
     #[test]

@@ -105,6 +105,9 @@ fn check_group(name: &str, group: &GroupDiagnosis, problems: &mut Vec<Problem>) 
         ),
         _ => {}
     }
+    for (kind, topic, fault, remedy) in group.topic_warnings() {
+        problems.push(problem(kind, (fault, remedy)).into_warning().with("topic", &*topic.topic));
+    }
     if group.activity.has_conflict {
         let fault = "can miss messages, because its consumers have different subscriptions".into();
         let remedy = format!("give them the same ones; to see them, run: skylark group describe {name}");

@@ -4,7 +4,7 @@
 
 use skylark_core::ordered::OrdMap;
 use skylark_core::settings::format_size;
-use skylark_core::wire::body::losses::Loss;
+use skylark_core::wire::body::losses::{Loss, LossCause};
 use skylark_core::wire::body::placement::READ;
 
 use super::group::unused_remedy;
@@ -248,7 +248,9 @@ fn lost(server: &str, address: &str, loss: &Loss) -> Problem {
             .with_health(Health::Healthy)
     } else {
         let remedy = format!("{}; then run: skylark status --acknowledge", loss.explain().1);
-        Problem::degraded("messages-lost", address, format!("{server} {loss}"), remedy)
+        let problem = Problem::degraded("messages-lost", address, format!("{server} {loss}"), remedy);
+        // A deploy that narrows a filter has the same effect.
+        if cause == LossCause::Unmatched.name() { problem.into_warning() } else { problem }
     };
     problem.with("group", &**group).with("topic", &**topic).with("cause", &**cause).with("count", *messages)
 }

@@ -1,7 +1,7 @@
 //! Reads the activity of consumer groups, and applies the remedies that a diagnosis suggests.
 
 use skylark_core::ordered::OrdMap;
-use skylark_core::wire::body::activity::{ActivityTable, GroupActivity, QueueHead};
+use skylark_core::wire::body::activity::{ActivityTable, GroupActivity, Inspection, QueueHead};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Admin, Group, QueueRef, Request};
 
@@ -99,6 +99,13 @@ impl Cluster {
         let request = Request::QueryOffset { group, queue, zero_if_none: false };
         let committed = self.find(broker, &request, &[Code::QUERY_NOT_FOUND]).await?.map_or(Ok(0), |it| it.number())?;
         Ok(committed.max(self.request(broker, &Request::MinOffset(queue)).await?.number()?))
+    }
+
+    /// Returns the number of later messages that the consumer can receive again if the one at `offset` is skipped.
+    pub async fn skip_repeats(&self, broker: &Broker, group: &str, queue: QueueRef<'_>, offset: i64) -> Result<u64> {
+        let request = Request::Group(Group::Inspect { group: Some(group), queue, offset });
+        let response = self.find(broker, &request, &[Code::REQUEST_CODE_NOT_SUPPORTED, Code::NO_MESSAGE]).await?;
+        Ok(response.map(|it| Inspection::decode(&it.body)).transpose()?.and_then(|it| it.repeats).unwrap_or(0))
     }
 
     /// Makes the message at `offset` a dead letter of the group, if it is still the group's next one in its queue.

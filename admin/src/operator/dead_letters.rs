@@ -346,6 +346,7 @@ impl Cluster {
             batch: false,
             attempt: None,
             after: None,
+            is_any_queue: false,
             body: body.as_bytes(),
         };
         self.store(&queue.broker, &Request::Send(send)).await

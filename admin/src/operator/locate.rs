@@ -33,6 +33,8 @@ pub struct MessageCopy {
     pub queue: i32,
     pub offset: i64,
     pub id: String,
+    /// The number of earlier failed deliveries.
+    pub attempts: i32,
     /// In their wire format.
     pub properties: String,
 }
@@ -57,6 +59,7 @@ impl MessageCopy {
             queue: record.queue_id,
             offset: record.queue_offset,
             id: id.unwrap_or_else(|| offset_id(&record.store_host, record.position)),
+            attempts: record.reconsume_times,
             properties: record.properties.into(),
         }
     }

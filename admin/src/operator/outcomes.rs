@@ -36,7 +36,7 @@ pub struct Outcome {
 impl Outcome {
     /// Returns the npm package's type `MessageOutcome` without its `state`, which the CLI also prints.
     pub fn to_json(&self) -> Value {
-        let Inspection { ahead, due_at, error, state } = &self.inspection;
+        let Inspection { ahead, due_at, error, state, .. } = &self.inspection;
         object([
             ("group", (*self.group).into()),
             ("status", state.name().into()),
@@ -100,7 +100,10 @@ impl Cluster {
             }
             Some(copy) if copy.is_deferred() => failed(self.inspect(copy, None).await?.and_then(|it| it.due_at)),
             Some(copy) => match self.inspect_in_group(copy, &outcome.group).await? {
-                Inspection { state: MessageState::Waiting, due_at, .. } => failed(due_at.or(Some(copy.stored_at))),
+                // A worker returns the jobs for which it has no slot through the retry topic.
+                Inspection { state: MessageState::Waiting, due_at, .. } if !outcome.retries.is_empty() => {
+                    failed(due_at.or(Some(copy.stored_at)))
+                }
                 inspection => Inspection { ahead: 0, ..inspection },
             },
         };
@@ -124,7 +127,12 @@ impl Cluster {
         let copies: Vec<_> =
             copies.iter().filter(|it| it.id == message.id && it.property(RETRY_TOPIC).is_none_or(is_own)).collect();
         let under = |prefix| copies.iter().filter(move |copy| copy.topic.starts_with(prefix));
-        outcome.retries = under(RETRY_PREFIX).map(|copy| copy.stored_at).collect();
+        // A copy that has only moved has the same retry count as the one before it.
+        let mut retries: Vec<_> =
+            under(RETRY_PREFIX).filter(|it| it.attempts > 0).map(|it| (it.attempts, it.stored_at)).collect();
+        sort(&mut retries);
+        retries.dedup_by_key(|(attempts, _)| *attempts);
+        outcome.retries = retries.into_iter().map(|(_, stored_at)| stored_at).collect();
         outcome.dead_lettered_at = under(DLQ_PREFIX)
             .map(|copy| super::dead_letters::dead_lettered_at(copy.property(DLQ_TIME), copy.stored_at))
             .max();

@@ -42,6 +42,7 @@ impl Cluster {
             batch: false,
             attempt: None,
             after: None,
+            is_any_queue: false,
             body: record.body,
         };
         self.store(&message.queue.broker, &Request::Send(send)).await?;

@@ -152,6 +152,9 @@ impl<S: Store> Broker<S> {
         if table == Table::ConsumerOffsets && result.is_ok() && core::mem::take(&mut self.log.awaits_offsets) {
             self.deferred.request_rescan();
         }
+        if table == Table::ConsumerOffsets {
+            self.release_saved_jobs(result.is_ok());
+        }
         if table == Table::QueueLocks {
             self.on_locks_written(result.is_ok());
         }

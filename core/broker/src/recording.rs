@@ -4,7 +4,8 @@
 
 use skylark_core::ids::ConnId;
 use skylark_core::wire::body::activity::DeliveryError;
-use skylark_core::wire::names::is_system_group;
+use skylark_core::wire::light::LiteTopic;
+use skylark_core::wire::names::{is_system_group, retried_topic};
 use skylark_store::Store;
 
 use crate::Broker;
@@ -27,15 +28,30 @@ impl<S: Store> Broker<S> {
         self.record_change(if is_new { EventKind::TopicCreated } else { EventKind::TopicUpdated }, name, "");
     }
 
-    pub(crate) fn count_failure(&mut self, group: &str, failure: &Failure) {
+    /// Counts a failed delivery from `topic`, which can be a pop retry topic or a light queue.
+    pub(crate) fn count_failure(&mut self, group: &str, topic: &str, failure: &Failure) {
+        let parent = LiteTopic::from_queue(topic).map(|lite| lite.parent);
+        let topic = self.log.queues().topic_key(parent.or(retried_topic(topic, group)).unwrap_or(topic));
         let (cause, consumer, text) = (failure.cause.name().into(), failure.consumer.clone(), failure.error.clone());
-        self.statistics.outcomes.record(group, 0, Some(DeliveryError { at: self.now.wall.0, cause, consumer, text }));
+        self.statistics.outcomes.record(
+            group,
+            topic,
+            0,
+            Some(DeliveryError { at: self.now.wall.0, cause, consumer, text }),
+        );
+    }
+
+    /// Records that one message has failed `attempts` times, and gets another attempt.
+    pub(crate) fn count_attempts(&mut self, group: &str, topic: &str, attempts: i32) {
+        if let Some(topic) = self.log.queues().topic_key(topic) {
+            self.statistics.outcomes.record_attempts(group, topic, attempts.max(0) as u64);
+        }
     }
 
     /// Counts a delivery whose invisible time has ended, unless its consumer has reported it.
-    pub(crate) fn count_expiry(&mut self, group: &str, failure: Option<&Failure>) {
+    pub(crate) fn count_expiry(&mut self, group: &str, topic: &str, failure: Option<&Failure>) {
         if let Some(failure) = failure.filter(|it| !it.cause.is_reported()) {
-            self.count_failure(group, failure);
+            self.count_failure(group, topic, failure);
         }
     }
 
@@ -50,12 +66,6 @@ impl<S: Store> Broker<S> {
 
     pub(crate) fn is_broadcasting(&self, group: &str) -> bool {
         self.clients.groups.consumers(group).is_some_and(crate::clients::groups::ConsumerGroup::is_broadcasting)
-    }
-
-    pub(crate) fn record_subscription(&mut self, group: &str, topic: &str, kind: &str, expression: &str) {
-        if self.tracks_subscription(group, topic) {
-            self.tables.offsets.record_use(self.now.wall, (group, topic), kind == "SQL92", expression);
-        }
     }
 
     /// Returns whether applications send to the topic, as opposed to the broker or a tool.

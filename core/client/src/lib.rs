@@ -154,7 +154,8 @@ pub enum Event {
     /// must drop those that it has not started, and should cancel the others.
     QueueLost { consumer: ConsumerId, queue: MessageQueue },
     /// A worker no longer holds a job, which the group will receive again. The application should cancel its handler.
-    LeaseLost { consumer: ConsumerId, queue: MessageQueue, offset: u64 },
+    /// With `is_skipped`, an operator has made a consumer's message a dead letter instead.
+    LeaseLost { consumer: ConsumerId, queue: MessageQueue, offset: u64, is_skipped: bool },
     /// A setting takes effect other than as written. The text names the remedy.
     Warning { consumer: ConsumerId, text: String },
     /// A rebalance needs the application's custom allocation ([`Allocation::Own`]). The application must call
@@ -550,6 +551,10 @@ impl Machine for Client {
             Request::Producer(reply @ ProducerRequest::PushReply { .. }) => self.on_push_reply(call.conn, &reply),
             Request::Lite(Lite::Unsubscribed { group, lite, .. }) => {
                 self.on_lite_taken_over(now, group, lite);
+                Reply::Done
+            }
+            Request::Group(skylark_core::wire::request::Group::Skip { group, queue, offset }) => {
+                self.on_message_skipped(now, call.conn, group, queue, offset as u64);
                 Reply::Done
             }
             Request::Admin(Admin::RunningInfo { group, .. }) => self.running_info(group),

@@ -88,6 +88,12 @@ impl OutgoingMessage {
         self
     }
 
+    /// Sets the level in a priority topic, where workers and pop consumers get higher levels first. The default is 0.
+    #[must_use]
+    pub fn priority(self, level: u32) -> Self {
+        self.property(properties::PRIORITY, level.to_string())
+    }
+
     /// Sets the sharding key, which selects the queue. Messages with the same key go to the same queue, so consumers
     /// receive them in order. The hash function matches the Java client's.
     #[must_use]

@@ -187,13 +187,14 @@ pub(crate) fn heartbeat_request(
     let mut request = Request::Heartbeat(Heartbeat {
         client_id: host.metadata().client_id.clone(),
         producers,
-        // With this flag, the broker keeps the group's subscriptions to other topics.
+        // With this flag, the broker keeps the client's subscriptions to other topics.
         without_sub: consumer.as_ref().is_some_and(|consumer| !consumer.is_complete),
         consumers: Vec::from_iter(consumer.map(|consumer| ConsumerData {
             consume_type: consumer.consume_type().into(),
             group: consumer.group,
             message_model: "CLUSTERING".into(),
             from: "CONSUME_FROM_LAST_OFFSET".into(),
+            read_mode: skylark_core::wire::types::ReadMode::Pop,
             subscriptions: consumer.subscriptions,
         })),
         fingerprint: 0,

@@ -285,6 +285,8 @@ fn parse_send(request: &Parts, target: &Target, query: &[(String, String)]) -> R
                 params.order_hash = Some(java_hash(value));
                 items.push((SHARDING_KEY, value));
             }
+            "priority" if value.parse::<u32>().is_ok() => items.push((properties::PRIORITY, value)),
+            "priority" => return Err(invalid(name, "expected a whole number below 2^32")),
             "delayMs" => match value.parse::<u32>() {
                 Ok(0) => {}
                 Ok(_) => {
@@ -296,7 +298,7 @@ fn parse_send(request: &Parts, target: &Target, query: &[(String, String)]) -> R
             _ => match name.strip_prefix("property.") {
                 Some(property) if is_user_property(property) => items.push((property, value)),
                 Some(_) => return Err(invalid(name, "this property name is reserved; use another name")),
-                None => return Err(unknown(name, "tag, key, orderKey, delayMs, property.NAME and sub")),
+                None => return Err(unknown(name, "tag, key, orderKey, delayMs, priority, property.NAME and sub")),
             },
         }
     }

@@ -43,6 +43,7 @@ pub async fn send(
         batch: false,
         attempt: params.dedup_hash.map(|_| Attempt::Repeated),
         after: None,
+        is_any_queue: true,
         body: &[],
     };
     host.permit(&Request::Send(message))?;
@@ -54,7 +55,9 @@ pub async fn send(
     let body = upload::read(body, &mut charge, limit).await?;
     // The broker would take an empty body with a known Idempotency-Key for a duplicate.
     if body.is_empty() {
-        return Err(ApiError::bad_request("the message body is empty; send at least one byte"));
+        return Err(ApiError::bad_request(
+            "the message body is empty; send at least one byte, and let no middleware read it first",
+        ));
     }
 
     let mut session = host.session();

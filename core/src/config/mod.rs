@@ -302,6 +302,8 @@ pub struct BrokerConfig {
     /// Whether the store is a browser's. Such a broker often ends without warning, has no other copy of its messages,
     /// and can find out whether a client's page is still loaded. Only the driver sets this.
     pub in_browser: bool,
+    /// Whether the broker runs in its application's process, so that a job can crash it.
+    pub is_embedded: bool,
     /// Maximum message bytes in one pull response. Apache RocketMQ setting: `maxTransferBytesOnMessageInMemory`. Default: 256 KiB.
     pub max_transfer_bytes: usize,
     /// Maximum number of messages in one pull response. Apache RocketMQ setting: `maxTransferCountOnMessageInMemory` (default 32).
@@ -435,6 +437,7 @@ impl Default for BrokerConfig {
             flush_interval: 500,
             offset_interval: 5000,
             in_browser: false,
+            is_embedded: false,
             max_transfer_bytes: 256 << 10,
             max_transfer_count: 256,
             hot_bytes: 4 << 30,

@@ -99,6 +99,11 @@ impl<'a> Request<'a> {
             rc::NOTIFY_CONSUMER_IDS_CHANGED => {
                 Ok(Self::NotifyConsumerIds { group: frame.str("consumerGroup")?, topic: frame.opt_str("topic")? })
             }
+            rc::SKIP_MESSAGE => Ok(Self::Group(super::request::Group::Skip {
+                group: frame.str("group")?,
+                queue: frame.queue()?,
+                offset: frame.long("offset")?,
+            })),
             rc::NOTIFY_UNSUBSCRIBE_LITE => Ok(Self::Lite(Lite::Unsubscribed {
                 client: frame.str("clientId")?,
                 group: frame.str("consumerGroup")?,
@@ -318,10 +323,12 @@ const LONG: Names = [
 fn send<'a>(frame: &Frame<'a>, names: &Names) -> Result<SendMessage<'a>, Refusal> {
     // An empty value means that the field is missing.
     let mut values: [&'a [u8]; 13] = [&[]; 13];
-    let (mut attempt, mut after) = (None, &[][..]);
+    let (mut attempt, mut after, mut is_any_queue) = (None, &[][..], false);
     let mut set = |index: usize, value| {
         if let Some(slot) = values.get_mut(index) {
             *slot = value;
+        } else if index == usize::from(b'x' - b'a') {
+            is_any_queue = true;
         } else if index == usize::from(b'y' - b'a') {
             after = value;
         } else if index == usize::from(b'z' - b'a') {
@@ -360,6 +367,7 @@ fn send<'a>(frame: &Frame<'a>, names: &Names) -> Result<SendMessage<'a>, Refusal
         batch: frame.code() == rc::SEND_BATCH_MESSAGE || values[12] == b"true",
         attempt,
         after: after.strip_prefix(b"+").and_then(|key| core::str::from_utf8(key).ok()),
+        is_any_queue,
         body: frame.body(),
     })
 }

@@ -566,6 +566,9 @@ fn send_fields(w: &mut Writer<'_>, send: &SendMessage<'_>) {
     if send.batch {
         w.bool("m", true);
     }
+    if send.is_any_queue {
+        w.int("x", 1);
+    }
     if let Some(key) = send.after {
         w.str("y", &["+", key].concat());
     }

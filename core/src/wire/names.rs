@@ -77,6 +77,14 @@ pub fn held_topics(value: &str) -> impl Iterator<Item = &str> {
 /// The prefix of a bridge's consumer group, which is followed by the bridge's name.
 pub const BRIDGE_GROUP_PREFIX: &str = "SKYLARK_BRIDGE_";
 
+/// The prefix of the default group of a topic's workers, which is followed by the topic.
+pub const WORKER_GROUP_PREFIX: &str = "skylark-jobs-";
+
+/// Returns whether `group` is the default group of the workers of `topic`, in which a job waits for a matching worker.
+pub fn is_default_group(group: &str, topic: &str) -> bool {
+    group.strip_prefix(WORKER_GROUP_PREFIX) == Some(topic)
+}
+
 /// The prefix of the one-off group that `skylark consume` uses if it is not given a group.
 pub const ONE_OFF_GROUP_PREFIX: &str = "skylark-consume-";
 

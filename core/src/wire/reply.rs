@@ -123,6 +123,8 @@ pub struct PullResponse<L> {
 
 /// The remark of a pull response after which the pull stays suspended, so that another response follows.
 pub const PARTIAL: &str = "FOUND_PARTIAL";
+/// The remark of a pull response to a member that must pop instead, because its group's members disagree.
+pub const MUST_POP: &str = "MUST_POP";
 /// The remark of a pull response that withholds a record of more than [`LARGE_BYTES`].
 pub const WITHHELD: &str = "MESSAGE_TOO_LARGE";
 /// The size above which a record delays the other traffic of a slow connection.

@@ -64,7 +64,24 @@ pub struct ConsumerData {
     pub message_model: String,
     /// `CONSUME_FROM_LAST_OFFSET`, `CONSUME_FROM_FIRST_OFFSET` or `CONSUME_FROM_TIMESTAMP`.
     pub from: String,
+    /// A Skylark extension.
+    pub read_mode: ReadMode,
     pub subscriptions: Vec<Subscription>,
+}
+
+crate::named_enum! {
+    /// The way in which a member of a consumer group reads.
+    #[derive(Default)]
+    pub enum ReadMode {
+        /// Apache's remoting clients and earlier releases report no mode.
+        #[default]
+        Unknown = "unknown",
+        Pop = "pop",
+        /// The member pulls, and pops instead while the broker asks for that.
+        Pull = "pull",
+        /// The member pulls the queues that its application selects.
+        PullOnly = "pullOnly",
+    }
 }
 
 /// A client's identity and its producer and consumer groups: code 34.

@@ -65,6 +65,7 @@ pub fn message<'a>(topic: &'a str, properties: &'a str, body: &'a [u8]) -> SendM
         batch: false,
         attempt: None,
         after: None,
+        is_any_queue: false,
         body,
     }
 }

@@ -38,6 +38,8 @@ impl Coverage {
 
 /// The events that must each occur at least once across 200 simulation runs with different seeds.
 pub const REQUIRED: &[&str] = &[
+    "job killed its consumer",
+    "members with different filters",
     "NameServer removed a broker",
     "broker shut down cleanly",
     "connection reset",

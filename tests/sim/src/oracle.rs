@@ -219,6 +219,8 @@ struct GroupModel {
 /// Tracks what clients and brokers report during a run, and checks it against the guarantees.
 pub struct Oracle {
     fault_free: bool,
+    /// Whether the last group has members that pull and members that pop.
+    is_mixed: bool,
     sync: bool,
     /// Consumer groups with an index below this value consume in order.
     orderly_groups: usize,
@@ -274,6 +276,7 @@ impl Oracle {
     pub fn new(plan: &Plan) -> Self {
         Self {
             fault_free: plan.is_fault_free(),
+            is_mixed: plan.cluster.mixed > 0,
             sync: plan.cluster.sync == 1,
             orderly_groups: (plan.cluster.ordered * plan.cluster.groups) as usize,
             queue_by_key: (plan.cluster.brokers == 1
@@ -575,6 +578,11 @@ impl Oracle {
             return Err(("DEL-2", format!("group {group_id} received message {number} twice in a fault-free run")));
         }
         Ok(*count == 1)
+    }
+
+    /// Returns how often a group has received a message.
+    pub fn deliveries(&self, group: usize, number: u64) -> u64 {
+        self.groups[group].delivered.get(&number).copied().unwrap_or(0)
     }
 
     /// Records that a consumer acked or nacked a message.

@@ -17,6 +17,7 @@ mod tests;
 use std::fmt::{self, Write};
 
 use crate::random::Random;
+use crate::workload::DEFAULT_GROUP;
 
 macro_rules! shape {
     ($($(#[$doc:meta])* $name:ident,)*) => {
@@ -56,8 +57,12 @@ shape! {
     groups,
     /// Number of pop consumers. They form one additional consumer group.
     poppers,
-/// If not 0, the pop consumers are workers with this concurrency.
-workers,
+    /// If not 0, the pop consumers are workers with this concurrency.
+    workers,
+    /// If not 0, some of the workers are pull consumers, and each restart changes which. With 2, their filters differ too.
+    mixed,
+    /// If not 0, one job in this many kills its consumer in its first deliveries.
+    crashes,
     /// If 1, each broker has a slave.
     slaves,
     /// Number of nodes in each broker's Raft group. 0 disables Raft.
@@ -361,6 +366,15 @@ pub struct Plan {
     pub steps: Vec<Step>,
 }
 
+impl ClusterConfig {
+    /// Makes the last group a default group whose members disagree.
+    fn mix_workers(&mut self, r: &mut Random, has_faults: bool) {
+        (self.groups, self.consumers) = (DEFAULT_GROUP as u64, DEFAULT_GROUP as u64);
+        (self.poppers, self.workers, self.mixed) = (r.between(2, 4), [2, 16][r.below(2) as usize], r.between(1, 2));
+        self.crashes = if has_faults && r.once_in(2) { 89 } else { 0 };
+    }
+}
+
 impl Plan {
     /// Generates a random simulation scenario from `seed`: a cluster configuration, and a schedule of sends and faults
     /// that lasts `seconds`. A scenario with large messages lasts at most two minutes.
@@ -411,6 +425,9 @@ impl Plan {
         };
         if cluster.members > 0 && cluster.brokers == 1 && Random::salted(seed, "five", 0).once_in(2) {
             cluster.members = 5;
+        }
+        if !has_large_messages && Random::salted(seed, "mixed", 0).once_in(8) {
+            cluster.mix_workers(&mut Random::salted(seed, "mixed", 1), severity > 0);
         }
         if has_large_messages {
             cluster.configure_for_large_messages(seed);

@@ -286,6 +286,7 @@ fn send_request<'a>(
         batch: false,
         attempt: None,
         after: None,
+        is_any_queue: false,
         body,
     })
 }

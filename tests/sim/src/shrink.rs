@@ -67,7 +67,9 @@ pub fn shrink(plan: &Plan, id: &str, mut progress: impl FnMut(&Plan, u32)) -> (P
                 *setting = value;
                 // A group without a consumer always violates DEL-1, which would hide the original failure.
                 let has_empty_group = name == "consumers" && value < smaller.cluster.groups;
-                if !has_empty_group && fails(&smaller) {
+                // Only the default group keeps the messages for filters that it has not seen yet.
+                let loses_default_group = name == "groups" && smaller.cluster.mixed > 0;
+                if !has_empty_group && !loses_default_group && fails(&smaller) {
                     best = smaller;
                     break;
                 }

@@ -65,6 +65,7 @@ impl World {
             batch: false,
             attempt: None,
             after: None,
+            is_any_queue: false,
             body: &self.body(number),
         });
         let mut frame = Vec::new();

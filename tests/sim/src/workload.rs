@@ -9,6 +9,7 @@ use skylark_client_core::{
 };
 use skylark_core::ids::{Call, ConnId};
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::names::WORKER_GROUP_PREFIX;
 use skylark_core::wire::reply::{Positions, Reply};
 
 use crate::node::{Machine, Role, broker_name, broker_of};
@@ -74,6 +75,11 @@ pub const DISCARDED: u64 = 998;
 /// The number by which the simulator identifies the retry topic of consumer group 0. Group `n` uses `RETRY + n`.
 pub const RETRY: u64 = 1_000;
 
+/// The group that has the name of the default group of topic 0, so that it never skips a message of that topic.
+pub const DEFAULT_GROUP: usize = 4;
+/// The number of deliveries in which a crashing job kills its consumer.
+const CRASHES: i32 = 4;
+
 pub fn topic_name(topic: u64) -> String {
     match topic {
         PROBE => "TBW102".into(),
@@ -85,6 +91,7 @@ pub fn topic_name(topic: u64) -> String {
 
 fn topic_of(name: &str) -> u64 {
     let number = |text: &str| text.parse().unwrap_or(u64::MAX);
+    let name = &*name.replacen(&group_name(DEFAULT_GROUP), &format!("g{DEFAULT_GROUP}"), 1);
     match (name.strip_prefix('t'), name.strip_prefix("%RETRY%g")) {
         (Some(topic), _) => number(topic),
         (_, Some(rest)) => match rest.split_once("_t") {
@@ -97,7 +104,7 @@ fn topic_of(name: &str) -> u64 {
 }
 
 pub fn group_name(group: usize) -> String {
-    format!("g{group}")
+    if group == DEFAULT_GROUP { format!("{WORKER_GROUP_PREFIX}t0") } else { format!("g{group}") }
 }
 
 pub fn tag(number: u64) -> &'static str {
@@ -222,7 +229,7 @@ impl World {
             return self.subscribe_at_center(node);
         }
         let (now, cluster) = (self.nodes[node].now(self.time), self.plan.cluster.clone());
-        let role = self.nodes[node].role;
+        let (role, incarnation) = (self.nodes[node].role, self.nodes[node].incarnation);
         let mut consumers = Vec::new();
         let Some(Machine::Client(client)) = &mut self.nodes[node].machine else { return };
         for topic in (0..cluster.topics).chain((role == Role::Auditor).then_some(DISCARDED)) {
@@ -231,7 +238,9 @@ impl World {
                 Role::Auditor => ("audit".to_owned(), "*", true),
                 _ => return,
             };
-            let is_worker = role == Role::Consumer { group: cluster.groups as usize };
+            let in_last_group = role == Role::Consumer { group: cluster.groups as usize };
+            let is_worker = in_last_group && (cluster.mixed == 0 || (node as u64 / 2 + incarnation).is_multiple_of(2));
+            let tags = if in_last_group && cluster.mixed == 2 && topic == 0 { ["a", "b || c"][node % 2] } else { tags };
             // A short lease makes pauses and partitions end it. No number of crashes may turn a job into a dead letter.
             let worker = Handling {
                 concurrency: cluster.workers as usize,
@@ -239,14 +248,18 @@ impl World {
                 lease: Some(20_000),
                 has_default_start: false,
             };
-            let handling = if is_worker { worker } else { Handling::default() };
+            let handling = if is_worker {
+                worker
+            } else {
+                Handling { retries: worker.retries.filter(|_| in_last_group), ..Handling::default() }
+            };
             let prefetch = if broadcast { 1_000 } else { cluster.prefetch as usize };
             let options = SubscribeOptions {
                 tags: tags.into(),
                 from: StartFrom::First,
                 prefetch,
                 broadcast,
-                ordered: cluster.ordered == 1 && !broadcast && !is_worker,
+                ordered: cluster.ordered == 1 && !broadcast && !in_last_group,
                 ..SubscribeOptions::default()
             };
             match client.subscribe_with(now, (&group, &topic_name(topic)), options, Source::Topic, handling) {
@@ -427,6 +440,18 @@ impl World {
         match self.oracle.on_delivery(self.time, group, number, &reported) {
             Ok(first) => {
                 let (cluster, healing) = (&self.plan.cluster, self.is_healing());
+                let is_crash = group == cluster.groups as usize && number.checked_rem(cluster.crashes) == Some(0);
+                // A pull consumer does not count its crashes.
+                if is_crash
+                    && !healing
+                    && message.reconsume_times < CRASHES
+                    && self.oracle.deliveries(group, number) < 8
+                {
+                    self.cover("job killed its consumer");
+                    let (incarnation, action) = (self.nodes[node].incarnation, ScheduledAction::Restart);
+                    return self.push(self.time + 1000, Event::Work { node, incarnation, action });
+                }
+                self.coverage.hit_if(cluster.mixed == 2 && group == DEFAULT_GROUP, "members with different filters");
                 let random = &mut self.nodes[node].random;
                 let work = if healing { 1 } else { random.between(0, cluster.work) };
                 let nack = first && !healing && random.once_in(cluster.nack);

@@ -66,6 +66,7 @@ const DETECTING_SEEDS: &[(Bug, PlanFn, u64)] = &[
     (Bug::CatalogLastWriteWins, Plan::catalog, 20),
     (Bug::CatalogSavedFirst, Plan::catalog, 61),
     (Bug::ConsumedHistoryDeleted, retentions, 0),
+    (Bug::FilterDiscardsJobs, Plan::new, 9),
 ];
 
 fn light(seed: u64, seconds: u64) -> Plan {

@@ -11,7 +11,9 @@ use skylark_admin::diagnosis::{GroupDiagnosis, diagnose, survey};
 use skylark_core::wire::request::{QueueRef, Request};
 use skylark_tests::TempDir;
 
-use self::stage::Handler::{self, Fails, Hangs, HangsOnPoison, PostponesPoison, RarelyFails, RejectsPoison, Succeeds};
+use self::stage::Handler::{
+    self, Fails, FailsPoison, Hangs, HangsOnPoison, PostponesPoison, RarelyFails, RejectsPoison, Succeeds,
+};
 use self::stage::Mode::{self, Broadcast, Ordered, Pop, Pull, Worker};
 use self::stage::{SCRAPE_SECONDS, SINGLE, Stage};
 use crate::deploy::monitoring::is_prometheus_installed;
@@ -39,7 +41,15 @@ const INCIDENTS: &[Case] = &[
     ("a message blocks an ordered queue", |it| poison(it, Ordered, HangsOnPoison), 1,
         "degraded | group-blocked | blocked | ConsumerBlocked | has been blocked"),
     ("a handler hangs", |it| _ = it.consume(Pull, Hangs), 16,
-        "healthy | group-lagging | stalled | ConsumerLagging | commit no offsets"),
+        "degraded | group-blocked | blocked | ConsumerBlocked ConsumerLagging | has been blocked"),
+    ("a quiet topic fails beside a busy one", fail_quiet_topic, 0,
+        "degraded | group-failing | failing | ConsumerFailing | deliveries from old"),
+    ("one message keeps failing", |it| poison(it, Pull, FailsPoison), 1,
+        "healthy | group-retrying | fine | | a message of orders that has failed 3 times"),
+    ("a topic is misspelled", |it| { run_well(it); it.subscribe(("billing", "oders", "*"), Worker, Succeeds); }, 1,
+        "healthy | group-topic-missing | fine | | topic oders, which does not exist"),
+    ("no worker matches a job", |it| { run_well(it); it.subscribe(("skylark-jobs-orders", "orders", "rare"), Worker, Succeeds); }, 1,
+        "healthy | group-lagging group-unmatched | fine | | no consumer's filter matches"),
     ("the consumer is gone, and the brokers restart", |it| { stop_consumer(it); restart_all(it) }, 15,
         "healthy | group-lagging | noConsumers | ConsumerLagging | no consumer is connected"),
     ("a dead letter", |it| poison(it, Pull, RejectsPoison), 1,
@@ -73,6 +83,8 @@ const HARMLESS: &[Case] = &[
     ("rare failures", |it| _ = it.consume(Pull, RarelyFails), 5, HEALTHY),
     ("a job waits for its retry", |it| poison(it, Worker, PostponesPoison), 16, HEALTHY),
     ("a filter matches nothing", |it| _ = it.subscribe(("billing", "orders", "rare"), Ordered, Succeeds), 3, HEALTHY),
+    ("members on different topics", |it| { run_well(it); it.subscribe(("billing", "old", "*"), Worker, Succeeds); }, 7, HEALTHY),
+    ("members with different modes", |it| { run_well(it); it.consume(Worker, Succeeds); }, 7, HEALTHY),
     ("a broadcasting group", |it| _ = it.consume(Broadcast, Succeeds), 2, HEALTHY),
 ];
 
@@ -187,7 +199,17 @@ fn restart_all(stage: &mut Stage) {
 fn subscribe_differently(stage: &mut Stage) {
     run_well(stage);
     stage.has_traffic = false;
-    stage.subscribe(("billing", "orders", "rare"), Pull, Succeeds);
+    stage.subscribe(("billing", "orders", "rare"), Mode::Custom, Succeeds);
+}
+
+fn fail_quiet_topic(stage: &mut Stage) {
+    stage.on_cluster(async |cluster| cluster.unsubscribe("billing", "old").await);
+    run_well(stage);
+    stage.subscribe(("billing", "old", "*"), Worker, Fails);
+    for _ in 0..60 {
+        (0..40).for_each(|_| stage.send("orders", "busy"));
+        stage.run(1);
+    }
 }
 
 fn make_read_only(stage: &mut Stage) {

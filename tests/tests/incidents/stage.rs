@@ -32,6 +32,8 @@ pub enum Mode {
     Ordered,
     Broadcast,
     Worker,
+    /// A pull consumer that selects its queues itself, and so cannot pop instead.
+    Custom,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -47,6 +49,8 @@ pub enum Handler {
     RejectsPoison,
     /// Retries the message `poison` after an hour.
     PostponesPoison,
+    /// Fails every attempt of the message `poison`.
+    FailsPoison,
 }
 
 pub struct Stage {
@@ -147,6 +151,7 @@ impl Stage {
         );
         match mode {
             Mode::Pull => {}
+            Mode::Custom => options.allocation = Allocation::Own,
             Mode::Pop => options.allocation = Allocation::Pop,
             Mode::Ordered => options.ordered = true,
             Mode::Broadcast => options.broadcast = true,
@@ -221,7 +226,7 @@ impl Stage {
                 let (text, mut policy) = (message.text().expect("text"), RetryPolicy::default());
                 match (self.handlers[&node], text) {
                     (Handler::Hangs, _) | (Handler::HangsOnPoison, "poison") => continue,
-                    (Handler::Fails, _) => {}
+                    (Handler::Fails, _) | (Handler::FailsPoison, "poison") => {}
                     (Handler::RarelyFails, _)
                         if received.reconsume_times == 0 && text.parse().is_ok_and(|n: u64| n % 20 == 19) => {}
                     (Handler::RejectsPoison, "poison") => policy.retries = Some(0),

@@ -191,6 +191,8 @@ impl Trial {
             Mishap::Stopped(node) => self.servers.stop(node),
             Mishap::Frozen(node) => self.servers.set_frozen(node, true),
             Mishap::PreviousRelease(node) => {
+                // That release discards the jobs that a member's filter rejects.
+                self.load.set_member_running(false);
                 self.servers.stop(node);
                 self.servers.start_with(node, &self.servers.previous_release.clone());
                 self.wait_for_servers();
@@ -219,6 +221,7 @@ impl Trial {
             Mishap::PreviousRelease(node) => {
                 self.servers.stop(node);
                 self.servers.start(node);
+                self.load.set_member_running(true);
             }
             Mishap::WorkerStopped => self.load.set_worker_running(true),
             Mishap::None | Mishap::Repeated | Mishap::Killed(_) => {}

@@ -32,6 +32,7 @@ impl Load {
             INTERVAL_MS,
             &SEND_TIMEOUT_MS.to_string(),
             &features.users.to_string(),
+            &features.mixed.to_string(),
         ]);
         let mut java = java.command(servers.dir.path(), "skylark.tests.Main");
         java.args(["grow", &namesrvs, USER, SECRET]).arg(&ca).args([&kinds, INTERVAL_MS]);
@@ -59,8 +60,17 @@ impl Load {
     }
 
     pub fn set_worker_running(&self, is_running: bool) {
+        self.call(if is_running { "startWorker" } else { "stopWorker" });
+    }
+
+    /// Starts or stops the second member of a mixed group.
+    pub fn set_member_running(&self, is_running: bool) {
+        self.call(if is_running { "startMember" } else { "stopMember" });
+    }
+
+    fn call(&self, method: &str) {
         let mut stdin = self.processes.0[0].stdin.as_ref().expect("stdin is piped");
-        writeln!(stdin, "{}", if is_running { "startWorker" } else { "stopWorker" }).expect("Node.js is running");
+        writeln!(stdin, "{method}").expect("Node.js is running");
     }
 
     /// Waits until each client has sent further messages of every kind.

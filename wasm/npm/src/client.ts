@@ -246,7 +246,7 @@ export class WasmClient implements Client {
     return consumer as Consumer as LiteGroupConsumer;
   }
 
-  worker(topic: string, handler: (job: Delivery) => unknown, options: JobWorkerOptions): JobWorker {
+  worker(topic: string, handler: (job: Delivery) => unknown, options?: JobWorkerOptions): JobWorker {
     return startWorker(this, topic, handler, options);
   }
 
@@ -449,7 +449,7 @@ export class WasmClient implements Client {
         const queue = queueOf(number);
         this.codecs.whenLoaded(() => this.#consumers.get(consumer)?.addGap(queue, BigInt(from), BigInt(to)));
       },
-      leaseLost: (consumer, queue, offset) => this.#consumers.get(consumer)?.loseJob(queueOf(queue), BigInt(offset)),
+      leaseLost: (consumer, queue, offset, isSkipped) => this.#consumers.get(consumer)?.loseJob(queueOf(queue), BigInt(offset), isSkipped),
       warn: (text) => tell(console.warn, `skylark-mq: ${text}`),
       liteRevoked: (consumer, name) => this.#consumers.get(consumer)?.revokeLite(name),
       unsubscribed: (consumer) => take(this.#consumers, consumer)?.finish(),

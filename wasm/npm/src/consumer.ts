@@ -389,10 +389,12 @@ export class WasmConsumer implements Consumer, Lessee {
     lease.end(lostError(lease.queue));
   }
 
-  /** Drops or aborts one popped message that the consumer no longer holds, and reports the loss. */
-  loseJob(queue: QueueRef, offset: bigint): void {
-    const job = `the job at offset ${offset} of queue ${queue.id} of topic "${queue.topic}" on ${queue.broker}`;
-    const error = new SkylarkError(`lost the lease of ${job}, which may run again; check the connection, or use a worker with a longer lease`, -1, "LEASE_LOST", true);
+  /** Drops or aborts one message that the consumer no longer holds, and reports the loss. */
+  loseJob(queue: QueueRef, offset: bigint, isSkipped: boolean): void {
+    const job = `the ${isSkipped ? "message" : "job"} at offset ${offset} of queue ${queue.id} of topic "${queue.topic}" on ${queue.broker}`;
+    const error = isSkipped
+      ? new SkylarkError(`an operator has skipped ${job}, which is now a dead letter`, -1, "MESSAGE_SKIPPED", false)
+      : new SkylarkError(`lost the lease of ${job}, which may run again; check the connection, or use a worker with a longer lease`, -1, "LEASE_LOST", true);
     const isLost = (message: ReceivedMessage): boolean => message.queue === queue && message.offset === offset;
     [this.#ready, this.#head] = [this.#ready.slice(this.#head).filter((message) => !isLost(message)), 0];
     const running = this.#runners.flatMap((runner) => runner.running).filter(isLost);

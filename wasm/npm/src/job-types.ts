@@ -6,11 +6,17 @@ import type { CloseOptions, Consumer, ConsumerOptions, RunOptions } from "./cons
 export interface JobWorkerOptions
   extends Pick<ConsumerOptions, "tags" | "sql" | "signal" | "trouble">,
     Pick<RunOptions, "timeout" | "failed"> {
-  /** The consumer group. Each job goes to one of its workers. */
-  group: string;
+  /**
+   * The consumer group. Each job goes to one of its workers whose `tags` or `sql` match. Default: `skylark-jobs-TOPIC`, in
+   * which a job waits until a worker matches it. Any other group skips such a job.
+   */
+  group?: string | undefined;
   /** The number of jobs that run at the same time, from 1 to 10,000. Default: 1. */
   concurrency?: number | undefined;
-  /** The number of retries of a job that fails or crashes its worker, before it becomes a dead letter. Default: 16. */
+  /**
+   * The number of retries of a job that fails or crashes its worker, before it becomes a dead letter. Default: the group's
+   * setting, which is 16 unless you change it.
+   */
   retries?: number | undefined;
   /**
    * Returns the delay after a handler has thrown `error`, in ms. Attempts are counted from 1. Default: a delay that grows

@@ -9,18 +9,20 @@ import type { Client, ConsumerOptions, Delivery, JobWorker, JobWorkerOptions } f
 import { warnUnknown } from "./unknown-options.js";
 
 const LEASE_MS = 600_000;
+/** Brokers recognize a default group by this prefix and its topic. */
+const GROUP_PREFIX = "skylark-jobs-";
 
 export function startWorker(
   client: Client,
   topic: string,
   handler: (job: Delivery) => unknown,
-  options: JobWorkerOptions,
+  options: JobWorkerOptions = {},
 ): JobWorker {
-  if (typeof handler !== "function" || typeof options?.group !== "string") {
-    throw new UsageError('cannot start a worker: call worker("emails", handler, { group: "mailers" })');
+  if (typeof handler !== "function" || typeof options !== "object" || options === null) {
+    throw new UsageError('cannot start a worker: call worker("emails", handler), and pass any options as an object');
   }
   warnUnknown("worker", options, WORKER_OPTIONS);
-  const { group, tags, sql, signal, trouble, retries, timeout, failed, backoff } = options;
+  const { group = GROUP_PREFIX + topic, tags, sql, signal, trouble, retries, timeout, failed, backoff } = options;
   if (backoff !== undefined && typeof backoff !== "function") {
     throw new UsageError("invalid backoff: expected a function, such as (attempt) => 1000 * 2 ** attempt");
   }

@@ -22,7 +22,7 @@ export interface Operator {
    * and deletes nothing. Pass an object or a file's bytes. `env` has the variables that `passwordEnv` names.
    */
   apply(
-    definitions: Definitions | Uint8Array,
+    definitions: Definitions | ImportedJson<Definitions> | Uint8Array,
     options?: { readonly env?: Readonly<Record<string, string | undefined>> | undefined },
   ): Promise<PartialResult & { readonly changes: readonly string[] }>;
   /** Checks the whole cluster, as `skylark status` does. */
@@ -68,8 +68,15 @@ export interface Operator {
    * or if a consumer is connected, because it would recreate the group.
    */
   deleteGroup(group: string): Promise<ChangeResult>;
-  /** Finds the first message in a queue that a group has not committed or acknowledged, or else the queue's end. */
-  nextPosition(group: string, queue: QueueRef, options?: OperatorOptions): Promise<MessagePosition>;
+  /**
+   * Finds the first message in a queue that a group has not committed or acknowledged, or else the queue's end. If
+   * `skipMessage` would make an Apache or earlier client receive later messages again, `repeats` is their number.
+   */
+  nextPosition(
+    group: string,
+    queue: QueueRef,
+    options?: OperatorOptions,
+  ): Promise<MessagePosition & { readonly repeats?: number }>;
   /** Moves a group's next message in a queue to its dead letters. Rejects if that is no longer the one at `position`. */
   skipMessage(group: string, position: MessagePosition): Promise<ChangeResult>;
   /** Removes a group's offsets in one topic. Rejects if a consumer subscribes to it, or if a broker is unavailable. */
@@ -181,6 +188,9 @@ export interface Definitions {
   /** The users and roles. */
   readonly users?: Readonly<Record<string, UserDefinition>> | undefined;
 }
+
+/** The type that TypeScript gives `T` in an imported JSON file, where every string has the type `string`. */
+export type ImportedJson<T> = T extends string ? string : { readonly [K in keyof T]: ImportedJson<T[K]> };
 
 /** A topic in `Definitions`. An omitted field keeps its current value. */
 export interface TopicDefinition {

@@ -109,7 +109,8 @@ export function createOperator(backend: Backend): Operator {
     },
     async nextPosition(group, queue, options) {
       const request = { ...groupScope(group), queue: args.position({ queue, offset: 0 }), selected: [queue.broker] };
-      return { queue, offset: (await read<{ offset: number }>("nextOffset", request, options)).offset };
+      const { offset, repeats } = await read<{ offset: number; repeats: number }>("nextOffset", request, options);
+      return { queue, offset, ...(repeats > 0 && { repeats }) };
     },
     async skipMessage(group, position) {
       const { offset, ...queue } = args.position(position);

@@ -62,6 +62,7 @@ export const MESSAGE_FIELDS = namesOf<OutgoingMessage>({
   properties: true,
   delay: true,
   deliverAt: true,
+  priority: true,
   idempotencyKey: true,
   delayLevel: true,
 });

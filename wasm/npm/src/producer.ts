@@ -283,7 +283,7 @@ export function letterOf(message: OutgoingMessage, queue?: QueueRef, by?: string
 }
 
 function headOf(message: OutgoingMessage, queue: QueueRef | undefined, by: string | undefined): Head {
-  const { topic, lite, tag, keys, properties, idempotencyKey } = (message ?? {}) as OutgoingMessage;
+  const { topic, lite, tag, keys, properties, idempotencyKey, priority } = (message ?? {}) as OutgoingMessage;
   if (typeof topic !== "string") throw new UsageError('invalid message: missing topic; call send({ topic: "orders", body: "hello" })');
   if ("by" in message || "queue" in message) {
     const option = "by" in message ? "by" : "queue";
@@ -297,6 +297,7 @@ function headOf(message: OutgoingMessage, queue: QueueRef | undefined, by: strin
   if (chosenBy !== undefined) all = { ...all, [BY]: chosenBy };
   if (idempotent !== undefined) all = { ...all, [IDEMPOTENCY_KEY]: idempotent };
   if (lite !== undefined) all = { ...all, [LITE_TOPIC]: parseLiteName(lite) };
+  if (priority !== undefined) all = { ...all, _SYS_MSG_PRIORITY_: String(whole(priority, "priority")) };
   if (wait !== undefined) all = { ...all, ...wait };
   return { topic, tag: maybe(text, tag, "tag"), keys: maybe(keysOf, keys, "keys"), properties: pack(all) };
 }
@@ -336,7 +337,7 @@ function waits({ delay, deliverAt, delayLevel }: OutgoingMessage): Record<string
   if (given.length > 1) throw new UsageError("invalid message: conflicting delays; set only one of delay, deliverAt and delayLevel");
   for (const [, value] of given) {
     if (!Number.isSafeInteger(value) || Number(value) < 0) {
-      throw new UsageError("invalid delay: expected a non-negative integer for delay (ms) or delayLevel, or a valid Date for deliverAt");
+      throw new UsageError("invalid delay: expected a non-negative integer for delay (ms) or delayLevel, or a valid Date for deliverAt, which may be in the past");
     }
   }
   return Object.fromEntries(given.map(([name, value]) => [name, String(value)]));

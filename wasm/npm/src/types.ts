@@ -146,7 +146,7 @@ export interface Client extends AsyncDisposable {
    * Starts calling `handler` for each job of a topic, from its first message. A job is done when the handler resolves, and is retried if
    * the handler throws or the process dies. `job.nack({ invalid: true, error })` fails it without retries.
    */
-  worker(topic: string, handler: (job: Delivery) => unknown, options: JobWorkerOptions): JobWorker;
+  worker(topic: string, handler: (job: Delivery) => unknown, options?: JobWorkerOptions): JobWorker;
   /** The user's subject name, if the client authenticates with a token. See `TokenClient`. */
   readonly subject?: string | undefined;
   /** Looks at the cluster, and creates topics. */
@@ -269,6 +269,8 @@ export interface OutgoingMessage {
   delay?: number | undefined;
   /** When consumers may have it, instead; at once if that is over. */
   deliverAt?: Date | undefined;
+  /** The level in a priority topic, where workers get higher levels first. Other topics ignore it. Default: 0. */
+  priority?: number | undefined;
   /**
    * A label that consumers receive. It does not prevent duplicates; for that, pass `dedupKey` in the options of `send`.
    */

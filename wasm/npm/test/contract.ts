@@ -84,3 +84,10 @@ export async function wrong(one: Client): Promise<void> {
   // @ts-expect-error: messages are read-only
   for await (const message of one.consumer("t", { group: "g" })) message.offset = BigInt(offset);
 }
+
+export async function applyImported(operator: import("skylark-mq/admin").Operator): Promise<void> {
+  const imported = { topics: { rooms: { type: "LITE", queues: 1 } }, users: { web: { allow: { "Topic:rooms": ["Sub"] } } } };
+  await operator.apply(imported);
+  // @ts-expect-error: `queues` is a number
+  await operator.apply({ topics: { rooms: { queues: "1" } } });
+}

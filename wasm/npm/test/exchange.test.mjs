@@ -119,7 +119,8 @@ test("a consumer is told that its group's members subscribe to different things"
   await client.admin.createTopic("disputed", { readQueues: 2, writeQueues: 2 });
   const troubled = new Promise((resolve) => {
     void cluster.connect({ on: (event) => event.kind === "trouble" && resolve(event) }).then((late) => {
-      late.consumer("disputed", { group: "arguing", tags: "blue" });
+      // A consumer with its own allocation cannot switch to pop.
+      late.consumer("disputed", { group: "arguing", tags: "blue", allocate: (queues) => queues });
     });
   });
   const first = client.consumer("disputed", { group: "arguing", tags: "red" });

@@ -71,9 +71,48 @@ test("a typed worker gets valid data, and an invalid job becomes a dead letter",
   assert.deepEqual([seen, await dead()], [[7], ["true"]]);
 });
 
+test("in the default group, each job waits for a worker that matches it", async (t) => {
+  const { broker, client, producer } = await setUp(t);
+  for (const tag of ["a", "b", "c", "a", "b", "c"]) await producer.send({ topic, tag, body: tag });
+  const seen = [];
+  const start = async (tags) => (await broker.connect()).worker(topic, (job) => seen.push(tags + job.text()), { tags });
+  await Promise.all(["a", "b"].map(start));
+  await broker.advance("1h");
+  assert.deepEqual(seen.splice(0).sort(), ["aa", "aa", "bb", "bb"]);
+  const { problems, notes } = await (await broker.operator()).diagnose();
+  const found = [...problems, ...notes].filter(({ subject }) => subject === "skylark-jobs-jobs");
+  assert.deepEqual(
+    found.map(({ kind }) => kind),
+    ["group-unmatched"],
+  );
+  client.worker(topic, (job) => seen.push(job.text()));
+  await broker.advance("1m");
+  assert.deepEqual(seen, ["c", "c"]);
+});
+
+test("a worker without `retries` uses its group's, and a retry keeps its priority", async (t) => {
+  const { broker, client, producer, dead } = await setUp(t);
+  const operator = await broker.operator();
+  await operator.apply({ topics: { [topic]: { type: "PRIORITY", queues: 4 } }, groups: { [group]: { retries: 1 } } });
+  await producer.send({ topic, body: "urgent", priority: 3 });
+  const seen = [];
+  const handler = (job) => {
+    seen.push(job.text());
+    if (job.text() === "urgent") throw new Error("fails");
+  };
+  const first = client.worker(topic, handler, { group, backoff: () => 60_000, failed: () => undefined });
+  await broker.advance("1s");
+  await first.close();
+  await Promise.all(Array.from({ length: 50 }, () => producer.send({ topic, body: "routine", priority: 1 })));
+  await broker.advance("2m");
+  client.worker(topic, handler, { group, failed: () => undefined });
+  await broker.advance("1s");
+  assert.deepEqual([seen.slice(0, 3), await dead()], [["urgent", "urgent", "routine"], ["urgent"]]);
+});
+
 test("invalid worker options are refused at once", async (t) => {
   const { client } = await setUp(t);
-  for (const options of [{ group: undefined }, { concurrency: 0 }, { lease: 10 }, { backoff: 5 }, { timeout: 0 }]) {
+  for (const options of [{ group: 5 }, { concurrency: 0 }, { lease: 10 }, { backoff: 5 }, { timeout: 0 }]) {
     assert.throws(() => client.worker(topic, () => undefined, { group, ...options }), UsageError);
   }
 });

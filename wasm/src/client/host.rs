@@ -64,7 +64,7 @@ extern "C" {
     #[wasm_bindgen(method)]
     fn gap(this: &Host, consumer: u32, queue: f64, from: f64, to: f64);
     #[wasm_bindgen(method, js_name = leaseLost)]
-    fn lease_lost(this: &Host, consumer: u32, queue: f64, offset: f64);
+    fn lease_lost(this: &Host, consumer: u32, queue: f64, offset: f64, is_skipped: bool);
 
     #[wasm_bindgen(method)]
     fn warn(this: &Host, text: &str);
@@ -233,8 +233,8 @@ impl JsHost {
                 host.lost(consumer.0, queue);
                 self.on_settled(consumer.0, queue);
             }
-            Event::LeaseLost { consumer, queue, offset } => {
-                host.lease_lost(consumer.0, self.queue_id(consumer, &queue), offset as f64);
+            Event::LeaseLost { consumer, queue, offset, is_skipped } => {
+                host.lease_lost(consumer.0, self.queue_id(consumer, &queue), offset as f64, is_skipped);
             }
             Event::Warning { text, .. } => host.warn(&text),
             Event::Gap { consumer, gap } => {

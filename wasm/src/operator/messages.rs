@@ -130,7 +130,9 @@ pub(super) async fn dead_letter_queues(cluster: &Cluster, args: Args<'_>) -> Res
 
 pub(super) async fn next_offset(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     let (broker, queue) = source(cluster, args)?;
-    Ok(object([("offset", cluster.next_offset(broker, args.text("group"), queue).await?.into())]))
+    let offset = cluster.next_offset(broker, args.text("group"), queue).await?;
+    let repeats = cluster.skip_repeats(broker, args.text("group"), queue, offset).await.unwrap_or(0);
+    Ok(object([("offset", offset.into()), ("repeats", repeats.into())]))
 }
 
 pub(super) async fn skip(cluster: &Cluster, args: Args<'_>) -> Result<Value> {

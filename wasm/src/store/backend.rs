@@ -27,6 +27,7 @@ pub(crate) enum Backend {
 pub(crate) fn configure(config: &mut BrokerConfig, location: &Location, strict: bool) {
     config.flush = if strict { FlushMode::Sync } else { FlushMode::Async };
     config.in_browser = matches!(location, Location::IndexedDb(_));
+    config.is_embedded = !config.in_browser;
     config.offset_interval = if config.in_browser { BROWSER_OFFSET_INTERVAL_MS } else { OFFSET_INTERVAL_MS };
 }
 

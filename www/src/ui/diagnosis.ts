@@ -8,6 +8,8 @@ const s = defineStrings({
   en: {
     failing: (failures: string, deliveries: string): string =>
       `${failures} of the last ${deliveries} deliveries failed.`,
+    failingTopic: (topic: string): string => `The messages of ${topic} fail.`,
+    steady: "The lag is steady.",
     blocked: (queue: string): string => `One message blocks ${queue}. Fix the consumer, or skip the message.`,
     behind: "Consumers are slow or blocked.",
     unknown: "The state is unknown, because a broker's figures are missing.",
@@ -30,6 +32,8 @@ const s = defineStrings({
   },
   zh: {
     failing: (failures, deliveries) => `最近 ${deliveries} 次投递中有 ${failures} 次失败。`,
+    failingTopic: (topic) => `${topic} 的消息消费失败。`,
+    steady: "堆积保持稳定。",
     blocked: (queue) => `一条消息阻塞了 ${queue}。请修复 Consumer 或跳过该消息。`,
     behind: "Consumer 消费缓慢或已阻塞。",
     unknown: "缺少部分 Broker 的数据，状态未知。",
@@ -53,8 +57,12 @@ const s = defineStrings({
 });
 
 /** Returns the cause and its remedy. */
-export function describeCause({ cause, recent, head }: GroupDiagnosis): string {
-  if (cause === "failing") return recent ? s().failing(f().count(recent.failures), f().count(recent.deliveries)) : "";
+export function describeCause({ cause, recent, failingTopic, lagChange, head }: GroupDiagnosis): string {
+  if (cause === "failing") {
+    const counts = recent && s().failing(f().count(recent.failures), f().count(recent.deliveries));
+    return sentences(failingTopic && s().failingTopic(failingTopic), counts);
+  }
+  if (cause === "behind" && lagChange !== null) return s().steady;
   if (cause !== "hotQueue" && cause !== "blocked") return s()[cause];
   return head ? s()[cause](s().queue(head.queue.topic, head.queue.broker, head.queue.id)) : "";
 }

@@ -97,7 +97,10 @@ pub(super) const SUITES: &[Suite] = &[
         .needs(&[Tool::Java], BLACK_BOX)
         .runs(Schedule::Exclusive),
     suite("grpc", "the official Java, Go, Node.js and Python gRPC clients", |project, run| run.modules(project, GRPC))
-        .needs(&[Tool::Java, Tool::Go, Tool::Node, Tool::Python, Tool::Host], BLACK_BOX)
+        .needs(
+            &[Tool::Java, Tool::Go, Tool::Node, Tool::Python, Tool::Host],
+            &[Build::Nextest, Build::Server, Build::Package],
+        )
         .runs(Schedule::Exclusive),
     suite("outside", "every kind of client through one port of a load balancer", |project, run| {
         run.modules(project, "outside")
@@ -147,7 +150,7 @@ pub(super) const SUITES: &[Suite] = &[
 const JAVA: &str = "java|dedup|mqadmin|clients|transactions|pop|scenarios|tls|users";
 const INTEROP: &str = "bridge::apache|cli_apache|store_interop|deferred_interop|migrate_interop|replication";
 pub(crate) const OPERATIONS: &str = "random_operations";
-const GRPC: &str = "grpc_clients|grpc_examples|message_states";
+const GRPC: &str = "grpc_clients|grpc_examples|message_states|mixed_groups";
 
 /// The filterset of the black-box tests.
 pub(crate) const SERVER_TESTS: &str = "binary_id(skylark-tests::server)";

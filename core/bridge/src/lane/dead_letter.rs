@@ -126,6 +126,7 @@ impl Lane {
             batch: false,
             attempt: None,
             after: None,
+            is_any_queue: false,
             body: if is_placeholder {
                 b"The message could not be stored. See the property BRIDGE_ERROR."
             } else {

@@ -263,6 +263,7 @@ impl Lane {
             batch: batch.count > 1,
             attempt: None,
             after: None,
+            is_any_queue: false,
             body: &[],
         });
         let mut write_body = |out: &mut Vec<u8>| {

@@ -80,6 +80,9 @@ impl<S: Store> Broker<S> {
             return self.inspect_lite(group, record);
         }
         if let Some(message) = offsets.in_flight_message(queue, offset) {
+            if message.is_unclaimed() {
+                return MessageState::Waiting.into();
+            }
             return self.inspect_popped(
                 message.failure.as_deref(),
                 (message.is_known(), message.is_suspended),
@@ -106,7 +109,12 @@ impl<S: Store> Broker<S> {
         {
             Inspection { due_at: Some(at.0), error: Some(error), ..MessageState::Failed.into() }
         } else {
-            Inspection::from_offsets(offset, passed, head.map_or(fetched, |head| head.offset + 1))
+            let repeats =
+                Some((fetched - offset - 1).max(0) as u64).filter(|count| *count > 0 && self.skip_repeats(queue));
+            Inspection {
+                repeats,
+                ..Inspection::from_offsets(offset, passed, head.map_or(fetched, |head| head.offset + 1))
+            }
         }
     }
 

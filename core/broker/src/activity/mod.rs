@@ -38,7 +38,7 @@ impl<S: Store> Broker<S> {
         let (key, id, _) = self.resolve_queue(queue)?;
         if self.is_member(conn, group) {
             let failure = self.expiry_on(conn, group).with(Cause::parse_report(Some(report)));
-            self.count_failure(group, &failure);
+            self.count_failure(group, queue.topic, &failure);
             if self.clients.locks.contains(group, (key, id)) {
                 let head = self.observations.head(self.now.mono, (group.into(), queue.topic.into(), id), offset);
                 head.retry = Some((self.now.wall + delay_ms, failure.error));
@@ -53,8 +53,26 @@ impl<S: Store> Broker<S> {
         members + usize::from(self.observations.workers.contains_key(group))
     }
 
-    /// Notes the message at which each ordered queue stands. Runs every 10 s.
+    /// Notes the unordered queues in which a member has pulled messages that it has not committed.
+    fn observe_stalls(&mut self) {
+        let earlier = core::mem::take(&mut self.observations.stalls);
+        for key in self.clients.claims.keys().chain(self.clients.pullers.keys()) {
+            let (group, topic, id) = (&*key.0, self.log.queues().topic_name(key.1), key.2);
+            let Some(offset) = self.tables.offsets.pull_start(group, topic, id) else { continue };
+            if self.tables.offsets.pull_offset(group, topic, id) > Some(offset)
+                && self.puller_of(key).is_some()
+                && !self.clients.locks.contains(group, (key.1, id))
+            {
+                let queue = (group.into(), topic.into(), id);
+                let stall = earlier.get(&queue).filter(|(earlier, _)| *earlier == offset).copied();
+                self.observations.stalls.insert(queue, stall.unwrap_or((offset, self.now.mono)));
+            }
+        }
+    }
+
+    /// Notes the message at which each queue stands. Runs every 10 s.
     pub(super) fn observe_groups(&mut self) {
+        self.observe_stalls();
         let (offsets, now, seen) = (&self.tables.offsets, self.now.mono, &mut self.observations);
         seen.workers.retain(|_, until| *until > now);
         let mut queues = OrdSet::<GroupQueue>::new();

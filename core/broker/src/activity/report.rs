@@ -4,10 +4,10 @@ use crate::clients::groups::ConsumerGroup;
 use crate::tables::topics::RETRY;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::Call;
-use skylark_core::ordered::OrdSet;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::prelude::*;
-use skylark_core::wire::body::activity::{ActivityTable, GroupActivity, QueueHead};
-use skylark_core::wire::names::is_system_group;
+use skylark_core::wire::body::activity::{ActivityTable, GroupActivity, QueueHead, TopicActivity};
+use skylark_core::wire::names::{is_system_group, retried_topic};
 use skylark_core::wire::reply::Reply;
 use skylark_store::Store;
 
@@ -98,17 +98,53 @@ impl<S: Store> Broker<S> {
             topics.retain(|topic| !activity.unused_topics.contains(topic));
             activity.unused_topics.retain(|topic| !topic.starts_with(RETRY));
         }
-        for topic in topics {
-            let waiting_ms = self.add_topic(&mut activity, &topic, allows_stale).inspect(|ms| on_topic(&topic, *ms));
+        let mut oldest_stall = None;
+        for topic in &topics {
+            let waiting_ms = self
+                .add_topic(&mut activity, topic, allows_stale, &mut oldest_stall)
+                .inspect(|ms| on_topic(topic, *ms));
             activity.waiting_ms = activity.waiting_ms.zip(waiting_ms).map(|(a, b)| a.max(b));
         }
         activity.retrying.take_if(|_| self.is_slave());
         self.statistics.outcomes.describe(&mut activity);
+        activity.topics = self.topic_activities(&activity, &topics);
         activity
     }
 
-    /// Adds a topic's lag to `activity`, and returns the age of its oldest waiting message.
-    fn add_topic(&mut self, activity: &mut GroupActivity, topic: &str, allows_stale: bool) -> Option<u64> {
+    /// Describes a group's subscription to each of `topics`. A retry topic counts toward its topic.
+    fn topic_activities(&self, activity: &GroupActivity, topics: &OrdSet<String>) -> Vec<TopicActivity> {
+        let (group, mut all) = (&*activity.group, OrdMap::<&str, TopicActivity>::new());
+        for name in topics {
+            let (topic, queues) = (retried_topic(name, group).unwrap_or(name), self.read_queues(name));
+            if !topics.contains(topic) || topic.starts_with('%') {
+                continue;
+            }
+            let row =
+                all.entry(topic).or_insert_with(|| TopicActivity { topic: topic.into(), ..TopicActivity::default() });
+            let Some((key, queues)) = queues else {
+                row.is_missing = topic == name;
+                continue;
+            };
+            if !self.clients.readers.get(group, topic).is_empty() {
+                row.unmatched +=
+                    (0..queues).map(|id| self.count_unmatched(&(group.into(), name.clone(), id))).sum::<u64>();
+            }
+            if topic == name {
+                self.statistics.outcomes.describe_topic(activity, key, row);
+            }
+        }
+        all.into_iter().map(|(_, row)| row).collect()
+    }
+
+    /// Adds a topic's lag to `activity`, and returns the age of its oldest waiting message. `oldest_stall` is the age of the
+    /// message in `activity.stalled`.
+    fn add_topic(
+        &mut self,
+        activity: &mut GroupActivity,
+        topic: &str,
+        allows_stale: bool,
+        oldest_stall: &mut Option<u64>,
+    ) -> Option<u64> {
         let group = &*activity.group;
         if let Some(lite) = self.lite_progress(group, topic) {
             activity.lag += lite.lag;
@@ -135,7 +171,16 @@ impl<S: Store> Broker<S> {
                     activity.hottest = Some(self.queue_head(topic, id, committed, lag));
                 }
             }
-            let age = self.age_at(key, ((group.into(), topic.into(), id), popped > 0), next, allows_stale);
+            let queue = (group.into(), topic.into(), id);
+            let unclaimed = offsets.unclaimed_for(&queue, 0).and_then(|(mut offsets, _)| offsets.next());
+            // The age of a message that no filter matches says nothing about the consumers' speed.
+            let unclaimed = unclaimed.filter(|_| self.count_unmatched(&queue) == 0);
+            let stall = self.observations.stalls.get(&queue).filter(|(offset, _)| *offset == next).copied();
+            let age = self.age_at(key, (queue, popped > 0), unclaimed.unwrap_or(next), allows_stale);
+            if let Some((_, since)) = stall.filter(|_| age > *oldest_stall) {
+                *oldest_stall = age;
+                activity.stalled = Some(self.queue_head(topic, id, next, self.now.mono.ms_since(since)));
+            }
             oldest = oldest.zip(age).map(|(a, b)| a.max(b));
         }
         oldest

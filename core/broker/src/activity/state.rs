@@ -13,6 +13,8 @@ pub type Cursor = (GroupQueue, bool);
 pub struct Observations {
     /// The message at which each ordered queue stands.
     pub heads: OrdMap<GroupQueue, Head>,
+    /// The offset at which each unordered queue of a pulling member stands, and the time since which it does.
+    pub stalls: OrdMap<GroupQueue, (i64, Instant)>,
     /// The last known store time at each cursor with lag. The store may drop a page between two scrapes.
     pub store_times: OrdMap<Cursor, StoreTime>,
     /// The offsets whose store times have yet to be loaded.

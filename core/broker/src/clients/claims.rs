@@ -34,11 +34,24 @@ impl QueueClaims {
 
     /// Returns whether the holder keeps repeating its claim, as a closing consumer does until its timeout.
     pub fn is_renewed(&self, key: &ClaimKey, now: Instant) -> bool {
-        self.holders.get(key).is_some_and(|(_, at)| now.ms_since(*at) < RENEWED_MS)
+        self.recent_holder(key, now, RENEWED_MS).is_some()
+    }
+
+    /// Returns the holder if its last claim is less than `max_age_ms` old.
+    pub fn recent_holder(&self, key: &ClaimKey, now: Instant, max_age_ms: u64) -> Option<ConnId> {
+        self.holders.get(key).filter(|(_, at)| now.ms_since(*at) < max_age_ms).map(|(conn, _)| *conn)
+    }
+
+    pub fn keys(&self) -> impl Iterator<Item = &ClaimKey> {
+        self.holders.keys()
     }
 
     /// Makes `conn` the holder. Records nothing if that would exceed `max` claims (SEC-10).
     pub fn grant(&mut self, key: ClaimKey, conn: ConnId, now: Instant, max: usize) {
+        if let Some((_, at)) = self.holders.get_mut(&key).filter(|(holder, _)| *holder == conn) {
+            *at = now;
+            return;
+        }
         if let Some(previous) = self.holder(&key) {
             self.release(&key, previous);
         }

@@ -34,6 +34,43 @@ pub enum Filter {
     Sql(Arc<SqlFilter>),
 }
 
+/// A filter as a client wrote it.
+#[derive(Clone, Copy, Debug)]
+pub struct FilterText<'a> {
+    pub is_sql: bool,
+    /// `*` if the filter matches every message.
+    pub text: &'a str,
+}
+
+impl<'a> FilterText<'a> {
+    /// `kind` is the expression type of a request.
+    pub fn new(kind: &str, text: &'a str) -> Self {
+        match text.trim() {
+            "" | "*" => Self { is_sql: false, text: "*" },
+            text => Self { is_sql: kind == "SQL92", text },
+        }
+    }
+
+    pub fn of(subscription: &'a Subscription) -> Self {
+        Self::new(&subscription.expression_type, &subscription.expression)
+    }
+
+    pub const fn kind(self) -> &'static str {
+        if self.is_sql { "SQL92" } else { "TAG" }
+    }
+
+    /// Returns whether two filters are the same expression, or list the same tags.
+    pub fn is_equivalent(self, other: FilterText<'_>) -> bool {
+        let sorted = |text| {
+            let mut tags: Vec<&str> = split_tags(text).collect();
+            sort(&mut tags);
+            tags
+        };
+        let has_lists = !self.is_sql && self.text.contains("||") && other.text.contains("||");
+        self.is_sql == other.is_sql && (self.text == other.text || has_lists && sorted(self.text) == sorted(other.text))
+    }
+}
+
 /// A compiled SQL92 expression.
 #[derive(Debug)]
 pub struct SqlFilter {

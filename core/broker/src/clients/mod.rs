@@ -9,6 +9,7 @@ pub mod groups;
 mod identity;
 pub mod locks;
 pub mod quotas;
+pub mod readers;
 mod replies;
 pub mod subject_requests;
 pub mod subjects;
@@ -37,7 +38,10 @@ pub struct Clients {
     pub principals: OrdMap<ConnId, Principal>,
     pub groups: ConnectedGroups,
     pub filters: FilterCache,
+    pub readers: readers::Readers,
     pub claims: QueueClaims,
+    /// The member that last pulled or committed each queue, among the members that report no read mode.
+    pub pullers: QueueClaims,
     pub locks: QueueLocks,
     /// Lock requests that wait until their holder is saved, oldest first.
     pub pending_grants: Vec<PendingGrant>,

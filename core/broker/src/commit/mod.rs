@@ -12,6 +12,9 @@ use crate::log::Watermark;
 use crate::tables::recent_topics::LARGE_TABLE;
 use crate::{Broker, HandlerResult};
 
+/// Maximum number of responses that wait for a save of the offset table.
+const MAX_SAVE_WAITERS: usize = 256;
+
 impl<S: Store> Broker<S> {
     /// Tells the table writer about changes in the tables that track their own changes.
     pub(crate) fn sync_table_versions(&mut self) {
@@ -47,6 +50,40 @@ impl<S: Store> Broker<S> {
         }
         self.sync_table_versions();
         Ok((!self.writer.wait(table, call)).then_some(Reply::Done))
+    }
+
+    /// Like `reply_when_committed`, for a response that lets a job start. If the job `is_suspect`, an embedded broker first
+    /// saves its delivery, because a crash must count against the job that ends the broker's process.
+    pub(crate) fn reply_before_job(
+        &mut self,
+        call: Call,
+        reply: Reply<S::LogSlice>,
+        is_suspect: bool,
+    ) -> HandlerResult<S::LogSlice> {
+        // A store over its quota may save nothing until its messages are consumed.
+        let can_wait = || self.save_waiters.len() < MAX_SAVE_WAITERS && !self.log.store().is_over_quota();
+        if is_suspect && self.config.is_embedded && can_wait() {
+            self.sync_table_versions();
+            let version = self.writer.version(Table::ConsumerOffsets);
+            if version > self.writer.saved_version(Table::ConsumerOffsets) {
+                self.writer.save_now(&[Table::ConsumerOffsets]);
+                self.save_waiters.push((version, call, reply));
+                return Ok(None);
+            }
+        }
+        self.reply_when_committed(call, reply)
+    }
+
+    /// Sends the responses that have waited for a write of the offset table. After a failed write, their jobs run unsaved.
+    pub(crate) fn release_saved_jobs(&mut self, succeeded: bool) {
+        let saved = self.writer.saved_version(Table::ConsumerOffsets);
+        for waiter in core::mem::take(&mut self.save_waiters) {
+            if succeeded && waiter.0 > saved {
+                self.save_waiters.push(waiter);
+            } else {
+                self.queue_reply(waiter.1, waiter.2);
+            }
+        }
     }
 
     /// Returns the log position below which data can no longer be lost or truncated.

@@ -4,7 +4,6 @@
 //! A topic's queues are spread over several brokers, so the broker first requests the route from a NameServer. Pop
 //! consumers can share queues. By default, every pop consumer reads every queue.
 
-use crate::clients::groups::ConsumerGroup;
 #[cfg(feature = "raft")]
 use crate::replication::raft::pending::Row;
 use crate::tables::subscription_groups::check_group_name;
@@ -87,7 +86,10 @@ impl<S: Store> Broker<S> {
     fn assignment_reply(&self, query: &AssignmentQuery, mut queues: Vec<MessageQueue>) -> Reply<S::LogSlice> {
         sort_by(&mut queues, |a, b| (&a.broker, a.queue_id).cmp(&(&b.broker, b.queue_id)));
         let mode = self.tables.modes.get(&query.topic, &query.group);
-        let members = self.clients.groups.consumers(&query.group).map(ConsumerGroup::client_ids);
+        let members = self.clients.groups.consumers(&query.group).map(|members| {
+            let own = members.conn_of(&query.client).and_then(|conn| members.profile_of(conn));
+            own.map_or_else(|| members.client_ids(), |own| members.peers(own))
+        });
         let assigned = if query.broadcasting {
             Some(queues)
         } else {

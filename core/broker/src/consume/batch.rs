@@ -24,6 +24,12 @@ pub(crate) enum PopResponse {
         is_retry_topic: bool,
         /// For a pop with the field `lease`, the number of stored messages that a new group has skipped.
         skipped: Option<i64>,
+        /// For the same pops, the group's retry limit.
+        max_retries: Option<i32>,
+        /// Whether another member makes this one miss messages.
+        has_conflict: bool,
+        /// Whether one of the messages may have crashed the broker's process before.
+        has_suspects: bool,
     },
     Peek {
         remaining: i64,
@@ -50,17 +56,30 @@ impl<S: Store> Broker<S> {
             Protocol::Grpc(receiver) => self.finish_receive(call, receiver, code, batch)?,
         };
         // A new Raft leader must know that these messages are in flight, or it would give them to a second consumer.
-        if is_in_flight { self.reply_when_committed(call, reply) } else { Ok(Some(reply)) }
+        let has_suspects = matches!(response, PopResponse::Pop { has_suspects: true, .. });
+        if is_in_flight { self.reply_before_job(call, reply, has_suspects) } else { Ok(Some(reply)) }
     }
 }
 
 impl PopResponse {
     fn encode<L>(self, code: Code, batch: Delivered<L>) -> Reply<L> {
-        let [mut rest, mut starts, mut offsets, mut retries, mut skips] = [const { String::new() }; 5];
+        let [mut rest, mut starts, mut offsets, mut retries, mut skips, mut limit, mut conflict] =
+            [const { String::new() }; 7];
         let (invisible_ms, is_ordered) = match self {
-            Self::Pop { invisible_ms, remaining, is_ordered, is_retry_topic, skipped } => {
+            Self::Pop {
+                invisible_ms,
+                remaining,
+                is_ordered,
+                is_retry_topic,
+                skipped,
+                max_retries,
+                has_conflict,
+                ..
+            } => {
                 rest = remaining.to_string();
                 skips.extend(skipped.map(|count| count.to_string()));
+                limit.extend(max_retries.map(|count| count.to_string()));
+                conflict.extend(has_conflict.then_some("true"));
                 // The client builds its receipt handles from these lists.
                 for queue in
                     batch.messages.chunk_by(|a, b| (a.is_retry_topic, a.queue_id) == (b.is_retry_topic, b.queue_id))
@@ -102,6 +121,8 @@ impl PopResponse {
             ("msgOffsetInfo", offsets),
             ("orderCountInfo", retries),
             ("skipped", skips),
+            ("maxRetries", limit),
+            ("conflict", conflict),
         ];
         pop_reply(code, fields.into_iter().filter(|(_, value)| !value.is_empty()), batch.slices)
     }

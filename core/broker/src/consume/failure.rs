@@ -26,8 +26,32 @@ pub struct Terms {
     pub lease: Option<Lease>,
     /// Whether the message may only be waiting, or running beside others, so that an expiry is an interruption.
     pub is_shared: bool,
+    /// Whether the worker has reported that the message runs beside others.
+    pub is_started: bool,
     /// The consumer's retry limit.
     pub limit: Option<i32>,
+}
+
+impl Terms {
+    /// Returns the number that stands for the terms in the saved state: 0 without a lease, 1 for a shared one, 2 once it has
+    /// started, and for a message that runs alone 3 plus the retry limit.
+    pub fn mark(self) -> i32 {
+        match (self.lease, self.limit) {
+            (None, _) => 0,
+            (_, Some(limit)) if !self.is_shared => limit.max(0).saturating_add(3),
+            _ => 1 + i32::from(self.is_started),
+        }
+    }
+
+    /// Returns the terms of a saved lease, which belongs to no connection.
+    pub fn from_mark(mark: i32) -> Option<Self> {
+        (mark > 0).then(|| Self {
+            lease: None,
+            is_shared: mark < 3,
+            is_started: mark > 1,
+            limit: (mark >= 3).then(|| mark - 3),
+        })
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

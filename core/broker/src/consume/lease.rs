@@ -29,7 +29,7 @@ pub(super) fn grant(now: Now, conn: ConnId, lease_ms: Option<i64>, invisible_ms:
     let lease =
         duration_ms.map(|ms| Lease { conn, ends_at: now.mono.plus_ms(ms), probe_at: now.mono.plus_ms(PROBE_MS) });
     (
-        Terms { lease, is_shared: lease_ms.is_some(), limit: None },
+        Terms { lease, is_shared: lease_ms.is_some(), ..Terms::default() },
         duration_ms.map_or(invisible_ms, |ms| ms.min(STEP_MS)),
     )
 }
@@ -38,15 +38,16 @@ impl<S: Store> Broker<S> {
     /// Extends the expired invisible time of a message if its worker may still hold it, and returns whether it did.
     pub(super) fn extend_lease(&mut self, now: Now, queue: &GroupQueue, offset: i64) -> bool {
         let Some(message) = self.tables.offsets.in_flight_message_mut(queue, offset) else { return false };
-        let (popped_at, is_leased, mut probed) = (message.popped_at, message.is_leased(), None);
+        let (popped_at, mut probed) = (message.popped_at, None);
         let until = match &mut message.failure {
-            None if is_leased => {
+            None => {
+                let Some(terms) = Terms::from_mark(message.redeliveries) else { return false };
                 let mut failure = Failure::expired("").with((Cause::Disconnected, ""));
-                failure.terms.is_shared = true;
+                // Only an embedded broker ends together with its worker. Otherwise the job has not caused the restart.
+                failure.terms = Terms { is_shared: terms.is_shared || !self.config.is_embedded, ..terms };
                 message.failure = Some(failure.into());
                 now.mono.plus_ms(TAKEOVER_MS)
             }
-            None => return false,
             Some(failure) => {
                 let Some(lease) = failure.terms.lease.filter(|lease| now.mono < lease.ends_at) else { return false };
                 if !self.clients.addrs.contains_key(&lease.conn) {

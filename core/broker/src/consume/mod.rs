@@ -19,4 +19,5 @@ pub mod retry_topics;
 pub mod revive;
 pub mod scan;
 pub mod send_back;
+pub mod sharing;
 pub mod source;

@@ -109,6 +109,10 @@ impl<S: Store> Broker<S> {
             return Ok(None);
         }
         let committed = match &source {
+            Source::Queue(key, id) if self.is_puller(call.conn, group) && !self.is_slave() => {
+                self.note_puller(call.conn, group, (*key, *id));
+                self.tables.offsets.pull_start(group, queue.topic, *id)
+            }
             Source::Queue(_, id) => self.tables.offsets.get(group, queue.topic, *id),
             Source::Light(name) => self.tables.offsets.light.get(group, name).map(|position| position.offset as i64),
         };
@@ -141,9 +145,18 @@ impl<S: Store> Broker<S> {
         let key = (group.into(), topic, queue_id);
         let members = self.clients.groups.consumers(group);
         let client_of = |conn| members.and_then(|members| members.client_of(conn));
-        let other = self.clients.claims.holder(&key).filter(|conn| *conn != call.conn).and_then(client_of);
+        let locker = self.clients.locks.holder(group, (topic, queue_id)).and_then(|client| members?.conn_of(client));
+        let mut holders = self.clients.claims.holder(&key).into_iter().chain(locker);
+        let other = holders.find(|conn| *conn != call.conn).and_then(client_of);
         match (claim, other) {
-            (Claim::Release, _) => self.clients.claims.release(&key, call.conn),
+            (Claim::Release, _) => {
+                let reply = self.query_offset(call, group, queue, false);
+                self.release_queue(call.conn, &key);
+                return reply;
+            }
+            _ if self.has_ordered_batch(group, queue.topic, queue_id) => {
+                return Err(Refusal::new(Code::ILLEGAL_OPERATION, "an ordered consumer holds messages of this queue"));
+            }
             (_, Some(other)) if claim == Claim::Acquire || self.clients.claims.is_renewed(&key, self.now.mono) => {
                 let remark = format!("client [{}] is still processing messages of this queue", other.escape_debug());
                 return Err(Refusal::new(Code::ILLEGAL_OPERATION, remark));
@@ -206,7 +219,7 @@ impl<S: Store> Broker<S> {
         match self.follow_commit(group, &source).and_then(|()| self.first_reused(&source, &mut check)) {
             Ok(None) => {
                 let topic = String::from(source.topic_name(self.log.queues()));
-                self.commit_offset(group, &topic, &source, check.offset)?;
+                self.commit_offset(call, group, &topic, &source, check.offset)?;
             }
             // The consumer's next pull moves it back.
             Ok(Some(_)) => {}
@@ -244,16 +257,21 @@ impl<S: Store> Broker<S> {
     /// exist, because no expiry would ever remove that offset.
     pub(super) fn commit_offset(
         &mut self,
+        call: Call,
         group: &str,
         topic: &str,
         source: &Source,
         offset: i64,
     ) -> Result<(), Refusal> {
-        let Some(end) = self.source_end(source) else { return Ok(()) };
-        if let Source::Light(name) = source {
-            return self.commit_light_offset(group, name, offset.min(end) as u64);
+        let Some(offset) = self.source_end(source).map(|end| offset.min(end)) else { return Ok(()) };
+        match *source {
+            Source::Light(ref name) => self.commit_light_offset(group, name, offset as u64),
+            Source::Queue(key, id) if self.is_puller(call.conn, group) => {
+                self.note_puller(call.conn, group, (key, id));
+                self.tables.offsets.try_advance(self.config.max_offsets, group, topic, id, offset)
+            }
+            Source::Queue(_, id) => self.tables.offsets.try_commit(self.config.max_offsets, group, topic, id, offset),
         }
-        self.tables.offsets.try_commit(self.config.max_offsets, group, topic, source.queue_id(), offset.min(end))
     }
 
     pub(crate) fn search_offset(

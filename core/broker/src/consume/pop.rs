@@ -19,6 +19,7 @@ use super::batch::{PopResponse, pop_reply};
 use super::failure::Terms;
 use super::lease;
 use super::scan::{PullBatch, ScanLimits};
+use super::sharing::Share;
 use crate::clients::filter::Filter;
 use crate::clients::quotas::QuotaKey;
 use crate::machine::not_master;
@@ -30,8 +31,8 @@ use crate::{Broker, HandlerResult};
 use skylark_core::config::MAX_IN_FLIGHT_PER_QUEUE;
 use skylark_core::ids::ConnId;
 use skylark_core::prelude::*;
-use skylark_core::record::properties::{self, RETRY_TOPIC};
 use skylark_core::record::{self, Record};
+use skylark_core::sorted::sort_by;
 use skylark_core::time::{Now, Unix};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::{Delivered, DeliveredMessage, Refusal};
@@ -56,6 +57,8 @@ struct PopBatch<L> {
     has_more: bool,
     /// Whether the remaining queues must wait, for a queue of higher priority or for another response.
     is_closed: bool,
+    /// Whether members that pull may own some of the queues.
+    has_owners: bool,
     missing: Option<CacheMiss>,
 }
 
@@ -85,11 +88,12 @@ impl<S: Store> Broker<S> {
         self.finish_pop(now, pop, batch)
     }
 
-    /// Returns the retry topic that a pop also reads. In an ordered gRPC group, it brings resent dead letters and retries
-    /// from the time before the group became ordered, and delivery works without it.
+    /// Returns the retry topic that a pop also reads. For an ordered consumer, it brings resent dead letters and the retries
+    /// of unordered ones, and delivery works without it.
     fn open_retry_topic(&mut self, now: Now, pop: &HeldPop) -> Result<Option<TopicKey>, Refusal> {
         let topic = String::from(self.log.queues().topic_name(pop.topic));
-        let is_unused = topic.starts_with(RETRY) || pop.order.is_some() && matches!(pop.protocol, Protocol::Remoting);
+        let is_apache = matches!(pop.protocol, Protocol::Remoting) && !pop.is_skylark;
+        let is_unused = topic.starts_with(RETRY) || pop.order.is_some() && is_apache;
         // A parked pop must not restore the retry topic of a deleted topic or group.
         if is_unused || self.tables.topics.get(&topic).is_none() || self.tables.groups.get(&pop.group).is_none() {
             return Ok(None);
@@ -104,6 +108,10 @@ impl<S: Store> Broker<S> {
         let retry = self.tables.topics.get(&name).map(|topic| topic.key);
         if let Some(retry) = retry.filter(|_| is_pop) {
             self.on_retry_reader(pop.call.conn, &pop.group, retry);
+            let levels = self.tables.topics.get(&topic).filter(|it| it.policy.is_priority() && pop.is_worker());
+            if let Some(levels) = levels.map(|topic| topic.config.write_queues) {
+                self.add_retry_levels(now, &name, levels);
+            }
         }
         Ok(retry)
     }
@@ -116,6 +124,7 @@ impl<S: Store> Broker<S> {
             skipped: 0,
             has_more: false,
             is_closed: false,
+            has_owners: pop.kind != PopKind::Peek && self.may_have_owners(&pop.group),
             missing: None,
         };
         let queues = |key: TopicKey| {
@@ -125,19 +134,27 @@ impl<S: Store> Broker<S> {
         let topic_queues = Some((pop.topic, pop.queue.map_or_else(|| 0..queues(pop.topic), |id| id..id + 1)));
         let retry_queues = pop.retry.map(|key| (key, 0..queues(key)));
         let (order, retries_first) = self.next_queue_order(pop);
-        let parts = if retries_first { [retry_queues, topic_queues] } else { [topic_queues, retry_queues] };
-        for (key, ids) in parts.into_iter().flatten() {
-            let mut group_queue = (pop.group.clone(), self.log.queues().topic_name(key).into(), 0);
+        let is_by_level = order.is_by_priority() && pop.is_worker();
+        let parts =
+            if retries_first || is_by_level { [retry_queues, topic_queues] } else { [topic_queues, retry_queues] };
+        let (mut group_queues, mut steps) = (Vec::new(), Vec::new());
+        for (part, (key, ids)) in parts.into_iter().flatten().enumerate() {
+            group_queues.push((pop.group.clone(), self.log.queues().topic_name(key).into(), 0));
             let count = ids.len() as u32;
-            for step in 0..count {
-                group_queue.2 = ids.start + order.index(step, count);
-                match self.pop_queue(now, pop, key, &group_queue, &mut batch) {
-                    Err(refusal) if batch.delivered.slices.is_empty() => return Err(refusal),
-                    _ => {}
-                }
-                batch.is_closed = order.is_by_priority() && (batch.remaining > 0 || batch.missing.is_some())
-                    || pop.takes_one_queue() && !batch.delivered.slices.is_empty();
+            steps.extend((0..count).map(|step| (part, key, ids.start + order.index(step, count))));
+        }
+        if is_by_level {
+            sort_by(&mut steps, |a, b| order.compare(a.2, b.2).then(a.0.cmp(&b.0)));
+        }
+        for (part, key, id) in steps {
+            let group_queue = &mut group_queues[part];
+            group_queue.2 = id;
+            match self.pop_queue(now, pop, key, group_queue, &mut batch) {
+                Err(refusal) if batch.delivered.slices.is_empty() => return Err(refusal),
+                _ => {}
             }
+            batch.is_closed = order.is_by_priority() && (batch.remaining > 0 || batch.missing.is_some())
+                || pop.takes_one_queue() && !batch.delivered.slices.is_empty();
         }
         Ok(batch)
     }
@@ -215,79 +232,130 @@ impl<S: Store> Broker<S> {
         group_queue: &GroupQueue,
         batch: &mut PopBatch<S::LogSlice>,
     ) -> Result<(), Refusal> {
-        let (group, topic, id) = (&*group_queue.0, &*group_queue.1, group_queue.2);
+        let queue = (key, group_queue.2);
+        let has_rejected_all = self.pop_unclaimed(now, pop, key, group_queue, batch)?;
+        if batch.has_owners && self.is_owned(&pop.group, queue) {
+            return Ok(());
+        }
         let Some(Range { start, end: max }) = self.poppable_range(now, pop, key, group_queue, batch)? else {
             return Ok(());
         };
         let is_notification = pop.kind == PopKind::Notification;
-        if is_notification && self.is_filtered_out(pop, (key, id), start..max) {
+        if is_notification && self.is_filtered_out(pop, group_queue, key, start..max) {
             return Ok(());
         }
         batch.remaining += max - start;
-        let count = batch.delivered.slices.len();
-        let is_full = batch.is_closed || count >= pop.max || batch.bytes >= self.config.max_transfer_bytes;
-        if is_full || is_notification {
-            return Ok(());
+        let Some(mut limits) = self.room(pop, batch).filter(|_| !is_notification) else { return Ok(()) };
+        // Skylark's clients rely on the broker to keep the order.
+        if pop.is_skylark && pop.order.is_some() {
+            limits.messages = 1;
         }
         if pop.kind != PopKind::Peek {
             // If the pop timed out, its messages would expire undelivered, and their retry copies would delay the next
             // pop in turn.
             self.check_commit_delay()?;
         }
-        let limits = ScanLimits { messages: pop.max - count, bytes: self.config.max_transfer_bytes - batch.bytes };
-        let mut scanned = match self.scan_queue((key, id), start as u64, limits, &pop.filter) {
-            Ok(scanned) => scanned,
+        let Share { mut scanned, unclaimed, is_stopped } = match self.scan_share(pop, group_queue, key, start, limits) {
+            Ok(share) => share,
             Err(missing) => {
                 batch.missing = Some(missing);
                 return Ok(());
             }
         };
         self.log.record_corruption(core::mem::take(&mut scanned.corrupt));
-        if pop.retry == Some(key) {
-            let requested_topic = self.log.queues().topic_name(pop.topic);
-            // The requested topic may have been deleted and recreated. Its retry topic survives the deletion if several
-            // groups share it, so skip the retry messages that are older than the deletion.
-            let is_deleted = |slice: &[u8]| {
-                Record::parse(slice)
-                    .is_ok_and(|(item, _)| self.tables.deleted.was_deleted_after(requested_topic, item.position))
-            };
-            scanned.slices.retain(|item| {
-                !is_other_groups_retry(topic, requested_topic, item.as_ref()) && !is_deleted(item.as_ref())
-            });
-        }
-        let mut messages = self.select_messages(now, pop, key, group_queue, &mut scanned);
+        let messages = self.select_messages(now, pop, key, group_queue, &mut scanned);
         let next = scanned.next as i64;
+        batch.remaining -= if is_stopped { max - start } else { next - start };
         if next <= start {
             return Ok(());
         }
-        batch.remaining -= next - start;
-        batch.has_more |= messages.is_empty() && next < max;
+        batch.has_more |= messages.is_empty() && next < max && !is_stopped;
+        // An orderly pop delivers an expired message again in place.
+        let expired = self.tables.offsets.in_flight_message(group_queue, start);
+        let expired = expired.filter(|it| !it.is_suspended && it.expires_at <= now.mono && pop.kind != PopKind::Peek);
+        self.count_expiry(&pop.group, &group_queue.1, expired.and_then(|it| it.failure.clone()).as_deref());
+        self.leave_unclaimed(now, group_queue, &unclaimed, next);
+        if let Some(own) = pop.selector.as_ref().filter(|_| has_rejected_all && !unclaimed.is_empty()) {
+            self.tables.offsets.reject_unclaimed(group_queue, own.id, next);
+        }
+        self.add_messages(now, pop, (key, group_queue), (scanned, messages), batch);
+        Ok(())
+    }
+
+    /// Returns how much more a response can take, if anything.
+    fn room(&self, pop: &HeldPop, batch: &PopBatch<S::LogSlice>) -> Option<ScanLimits> {
+        let messages = pop.max.saturating_sub(batch.delivered.slices.len());
+        let bytes = self.config.max_transfer_bytes.saturating_sub(batch.bytes);
+        (!batch.is_closed && messages > 0 && bytes > 0).then_some(ScanLimits { messages, bytes })
+    }
+
+    /// Adds the unclaimed messages that a pop's filter wants to its batch. Returns whether it has rejected all others.
+    fn pop_unclaimed(
+        &mut self,
+        now: Now,
+        pop: &HeldPop,
+        key: TopicKey,
+        group_queue: &GroupQueue,
+        batch: &mut PopBatch<S::LogSlice>,
+    ) -> Result<bool, Refusal> {
+        let Some(own) = pop.selector.as_deref().filter(|_| pop.order.is_none()) else { return Ok(false) };
+        let room = self.room(pop, batch).filter(|_| pop.kind != PopKind::Notification);
+        let (mut scanned, has_more) = match self.scan_unclaimed(own, key, group_queue, room.unwrap_or(ScanLimits::ONE))
+        {
+            Ok(Some(found)) => found,
+            Ok(None) => return Ok(true),
+            Err(missing) => {
+                batch.missing = Some(missing);
+                return Ok(false);
+            }
+        };
+        let first = scanned.slices.first().map(|slice| record::queue_offset(slice.as_ref()));
+        let is_left = has_more || first.is_some() && room.is_none();
+        batch.remaining += i64::from(is_left);
+        batch.has_more |= has_more && first.is_none();
+        if first.is_some() && room.is_some() {
+            self.check_commit_delay()?;
+        }
+        self.tables.offsets.reject_unclaimed(
+            group_queue,
+            own.id,
+            first.filter(|_| room.is_none()).unwrap_or(scanned.next as i64),
+        );
+        if first.is_some() && room.is_some() {
+            let messages = self.select_messages(now, pop, key, group_queue, &mut scanned);
+            self.add_messages(now, pop, (key, group_queue), (scanned, messages), batch);
+        }
+        Ok(!is_left)
+    }
+
+    /// Adds the selected messages of a scan to a pop's batch, and records them as in flight.
+    fn add_messages(
+        &mut self,
+        now: Now,
+        pop: &HeldPop,
+        (key, group_queue): (TopicKey, &GroupQueue),
+        (mut scanned, mut messages): (PullBatch<S::LogSlice>, Vec<DeliveredMessage>),
+        batch: &mut PopBatch<S::LogSlice>,
+    ) {
         let bytes: usize = scanned.slices.iter().map(|slice| slice.as_ref().len()).sum();
         batch.bytes += bytes;
         batch.delivered.slices.append(&mut scanned.slices);
         if let PopKind::Pop(ms) = pop.kind {
-            // An orderly pop delivers an expired message again in place.
-            let expired = self
-                .tables
-                .offsets
-                .in_flight_message(group_queue, start)
-                .filter(|it| !it.is_suspended && it.expires_at <= now.mono);
-            self.count_expiry(group, expired.and_then(|it| it.failure.clone()).as_deref());
             let (terms, ms) = lease::grant(now, pop.call.conn, pop.lease_ms, ms);
             let (until, offsets) = (now.mono.plus_ms(ms), messages.iter().map(|it| it.offset).collect::<Vec<_>>());
-            let times =
-                self.tables.offsets.record_pop(group_queue, next, &offsets, (now.wall, until), pop.order.as_deref());
+            let (next, order) = (scanned.next as i64, pop.order.as_deref());
+            let times = self.tables.offsets.record_pop(group_queue, next, &offsets, (now.wall, until), order);
             if !messages.is_empty() {
                 self.record_attempts(pop, terms, group_queue, &mut messages, &times);
                 self.deferred.wake_at(until);
                 let (count, bytes) = (messages.len() as u64, bytes as u64);
-                self.statistics.record_get(key, group, count, bytes);
+                self.statistics.record_get(key, &pop.group, count, bytes);
+                self.statistics.outcomes.record(&pop.group, Some(pop.topic), count, None);
                 let quota_key = QuotaKey::Consumer(pop.call.conn);
                 self.clients.quotas.charge(now.mono, quota_key, self.config.client_quota, count, bytes);
             }
         }
         batch.delivered.messages.append(&mut messages);
-        Ok(())
     }
 
     /// Reduces a scan to the messages that the consumer gets, and describes them.
@@ -334,7 +402,7 @@ impl<S: Store> Broker<S> {
             state.failure = Some(Arc::clone(&failure));
             if matches!(pop.protocol, Protocol::Remoting) {
                 message.attempt = times.saturating_add(1);
-                state.redeliveries += i32::from(terms.lease.is_some());
+                state.redeliveries += terms.mark();
             } else if pop.order.is_some() {
                 state.redeliveries = message.attempt - 1;
             }
@@ -343,13 +411,14 @@ impl<S: Store> Broker<S> {
 
     /// Returns whether a notification's filter is known to reject all of a queue's messages at `offsets`. As in Apache's
     /// broker, retries are not filtered.
-    fn is_filtered_out(&self, pop: &HeldPop, queue: (TopicKey, u32), offsets: Range<i64>) -> bool {
-        !matches!(pop.filter, Filter::All)
-            && pop.retry != Some(queue.0)
-            && offsets.end - offsets.start < MAX_FILTERED_BACKLOG
-            && self
-                .scan_queue(queue, offsets.start as u64, ScanLimits::ONE, &pop.filter)
-                .is_ok_and(|scanned| scanned.slices.is_empty() && scanned.next as i64 == offsets.end)
+    fn is_filtered_out(&self, pop: &HeldPop, queue: &GroupQueue, key: TopicKey, offsets: Range<i64>) -> bool {
+        let is_short = offsets.end - offsets.start < MAX_FILTERED_BACKLOG;
+        let is_filtered = !matches!(pop.filter, Filter::All) && pop.retry != Some(key) && is_short;
+        (is_filtered || self.shared_selector(pop).is_some())
+            && self.scan_share(pop, queue, key, offsets.start, ScanLimits::ONE).is_ok_and(|share| {
+                share.scanned.slices.is_empty()
+                    && (share.is_stopped || is_short && share.scanned.next as i64 == offsets.end)
+            })
     }
 
     /// Builds the response for a pop, or suspends the request if there is nothing to return yet.
@@ -394,11 +463,31 @@ impl<S: Store> Broker<S> {
         let skipped = pop.lease_ms.map(|_| batch.skipped);
         let response = match pop.kind {
             PopKind::Pop(invisible_ms) => {
-                PopResponse::Pop { invisible_ms, remaining, is_ordered, is_retry_topic, skipped }
+                let max_retries = skipped.and_then(|_| Some(self.tables.groups.get(&pop.group)?.retry_max.max(0)));
+                let members = self.clients.groups.consumers(&pop.group).filter(|_| pop.is_skylark);
+                let has_conflict = members.is_some_and(|members| members.conflict.is_some());
+                let has_suspects = self.config.is_embedded && pop.is_worker() && self.has_suspects(&batch.delivered);
+                PopResponse::Pop {
+                    invisible_ms,
+                    remaining,
+                    is_ordered,
+                    is_retry_topic,
+                    skipped,
+                    max_retries,
+                    has_conflict,
+                    has_suspects,
+                }
             }
             _ => PopResponse::Peek { remaining },
         };
         self.deliver_batch(pop.call, pop.protocol, response, code, batch.delivered)
+    }
+
+    /// Returns whether a batch has a retry, or a message from before the broker's start.
+    fn has_suspects(&self, batch: &Delivered<S::LogSlice>) -> bool {
+        let start = self.restart.as_ref().map(|restart| restart.log_end);
+        let is_old = |slice: &S::LogSlice| Record::parse(slice.as_ref()).is_ok_and(|(it, _)| Some(it.position) < start);
+        batch.messages.iter().any(|message| message.is_retry_topic) || batch.slices.iter().any(is_old)
     }
 
     /// Acknowledges a popped message. Returns `false` if the message is not in flight under this receipt, which is the
@@ -456,14 +545,4 @@ impl<S: Store> Broker<S> {
         });
         self.release_lite_clients(conn, group);
     }
-}
-
-/// Returns whether a record in a pop retry topic belongs to another consumer group. Earlier releases let (group `a`,
-/// topic `b_c`) and (group `a_b`, topic `c`) share `%RETRY%a_b_c`.
-fn is_other_groups_retry(retry: &str, requested_topic: &str, record: &[u8]) -> bool {
-    let record = Record::parse(record).ok();
-    let from = record.and_then(|(record, _)| properties::get(record.properties, RETRY_TOPIC));
-    from.is_some_and(|from| {
-        from != requested_topic && retry.strip_suffix(from).is_some_and(|group| group.ends_with('_'))
-    })
 }

@@ -4,7 +4,7 @@ use super::batch::{ORDERLY_REVIVE_QUEUE, pop_reply};
 use super::failure::Terms;
 use super::lease;
 use super::receipt::{Change, Receipt, Source};
-use crate::clients::filter::Filter;
+use crate::clients::filter::{Filter, FilterText};
 use crate::parked::pops::{HeldPop, PopKind, PopStart, Protocol};
 use crate::tables::subscription_groups::check_group_name;
 use crate::tables::topics::READ;
@@ -71,7 +71,7 @@ impl<S: Store> Broker<S> {
                 attempt,
                 lease_ms,
             } => {
-                let lease_ms = lease_ms.filter(|_| !order);
+                let (is_skylark, lease_ms) = (lease_ms.is_some(), lease_ms.filter(|_| !order));
                 let extra =
                     if lease_ms.is_some() { max.clamp(MAX_MESSAGES, MAX_LEASED_MESSAGES) - MAX_MESSAGES } else { 0 };
                 let invisible_ms = if lease_ms > Some(0) { 0 } else { invisible_ms };
@@ -83,13 +83,19 @@ impl<S: Store> Broker<S> {
                 let text = expression.filter(|text| !text.is_empty()).unwrap_or("*");
                 let filter =
                     self.clients.filters.for_expression(&self.config, expression_type.unwrap_or_default(), text)?;
-                self.record_subscription(group, queue.topic, expression_type.unwrap_or_default(), text);
                 let start = match (init_mode, exact_end) {
                     (Some(1), Some(true)) => PopStart::End,
                     (Some(1), _) => PopStart::Recent,
                     _ => PopStart::First,
                 };
-                self.run_pop(now, HeldPop { filter, start, lease_ms, max: max as usize, ..pop })
+                let mut pop = HeldPop { filter, start, lease_ms, is_skylark, max: max as usize, ..pop };
+                pop.selector = self.add_reader(
+                    &pop,
+                    queue.topic,
+                    FilterText::new(expression_type.unwrap_or_default(), text),
+                    Some(""),
+                )?;
+                self.run_pop(now, pop)
             }
             Request::Peek { group, queue, max } => {
                 let pop = self.validate_pop(
@@ -113,6 +119,8 @@ impl<S: Store> Broker<S> {
                     && let Ok(filter) = self.clients.filters.for_expression(&self.config, kind, text)
                 {
                     pop.filter = filter;
+                    pop.selector =
+                        self.add_reader(&pop, queue.topic, FilterText::new(kind, text), Some("")).ok().flatten();
                 }
                 self.run_pop(now, pop)
             }
@@ -180,8 +188,12 @@ impl<S: Store> Broker<S> {
         let change =
             Change { invisible_ms, suspend: suspend == Some(true), failure, replaces_receipt: lease_ms.is_none() };
         let popped = self.change_delivery(now, &receipt, change).ok_or_else(|| receipt.stale())?;
+        let mut is_start = false;
         if let Source::Queue(queue) = &receipt.source {
-            let terms = Terms { is_shared: terms.is_shared && alone != Some(true), limit: max_retries, ..terms };
+            let (is_shared, is_started) = (terms.is_shared && alone != Some(true), alone == Some(false));
+            let terms = Terms { is_shared, is_started, limit: max_retries, ..terms };
+            let mark = self.tables.offsets.in_flight_message(queue, offset).map(|message| message.redeliveries);
+            is_start = alone.is_some() && mark != Some(terms.mark());
             self.tables.offsets.set_terms(queue, offset, terms);
         }
         self.serve_lite_pops(now);
@@ -193,7 +205,7 @@ impl<S: Store> Broker<S> {
         let fields = [("popTime", popped.0), ("invisibleTime", invisible), ("reviveQid", revive_queue)];
         let fields = fields.into_iter().chain(lease_ms.map(|ms| ("lease", ms)));
         let fields = fields.map(|(name, value)| (name, value.to_string()));
-        self.reply_when_committed(call, pop_reply(Code::SUCCESS, fields, Vec::new()))
+        self.reply_before_job(call, pop_reply(Code::SUCCESS, fields, Vec::new()), is_start)
     }
 
     /// Validates a pop, peek or notification request and converts it to a [`HeldPop`].
@@ -233,6 +245,8 @@ impl<S: Store> Broker<S> {
             kind,
             max: max as usize,
             filter: Filter::All,
+            selector: None,
+            is_skylark: false,
             order: order.map(Into::into),
             start: PopStart::First,
             lease_ms: None,

@@ -32,6 +32,11 @@ impl QueueOrder {
         }
     }
 
+    /// Compares two queue IDs of a priority topic by their turns.
+    pub fn compare(self, a: u32, b: u32) -> core::cmp::Ordering {
+        if matches!(self, Self::HighestFirst) { b.cmp(&a) } else { a.cmp(&b) }
+    }
+
     /// Returns whether a pop must not take messages from a queue while an earlier one may have more.
     pub fn is_by_priority(self) -> bool {
         !matches!(self, Self::Rotated(_))

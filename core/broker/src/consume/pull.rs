@@ -10,7 +10,7 @@
 use super::restart::PositionCheck;
 use super::scan::{PullBatch, ScanLimits};
 use super::source::Source;
-use crate::clients::filter::Filter;
+use crate::clients::filter::{Filter, FilterText};
 use crate::clients::groups::ConsumerGroup;
 use crate::clients::quotas::QuotaKey;
 use crate::parked::pulls::{FILTERED_HOLD_MS, HeldPull};
@@ -19,15 +19,16 @@ use crate::replication::ha::master_link::MasterLink;
 use crate::tables::subscription_groups::check_group_name;
 use crate::tables::topics::{READ, RETRY};
 use crate::{Broker, HandlerResult};
-use skylark_core::ids::{Call, LogPos};
+use skylark_core::ids::{Call, ConnId, LogPos};
 use skylark_core::planted::{Bug, planted};
 use skylark_core::prelude::*;
 use skylark_core::record::Record;
+use skylark_core::record::properties::{self, RETRY_TOPIC};
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::light;
 use skylark_core::wire::names::{READER_GROUP, TOOLS_GROUP};
-use skylark_core::wire::reply::{LARGE_BYTES, PARTIAL, PullResponse, Refusal, Reply, WITHHELD};
+use skylark_core::wire::reply::{LARGE_BYTES, MUST_POP, PARTIAL, PullResponse, Refusal, Reply, WITHHELD};
 use skylark_core::wire::request::{PullMessage, QueueRef, pull_flag};
 use skylark_store::consume_queue::OffsetRange;
 use skylark_store::{CacheMiss, Store};
@@ -107,7 +108,7 @@ impl<S: Store> Broker<S> {
         if let Some(offset) = commit.filter(|_| pull.group != READER_GROUP && !self.is_raft_follower())
             && self.check_can_commit(pull.call, &pull.group, topic, &pull.source).is_ok()
         {
-            self.commit_offset(&pull.group, topic, &pull.source, offset)?;
+            self.commit_offset(pull.call, &pull.group, topic, &pull.source, offset)?;
         }
         self.run_pull(now, pull)
     }
@@ -147,9 +148,12 @@ impl<S: Store> Broker<S> {
         self.check_pull_quota(now.mono, call.conn)?;
         let source = self.readable_source(QueueRef { topic: name, queue_id: pull.queue_id }, is_light)?;
         self.check_reader_stays(pull, name)?;
-        let filter = self.pull_filter(pull)?;
+        let filter = self.pull_filter(call.conn, pull)?;
+        if let Source::Queue(key, id) = source {
+            self.note_puller(call.conn, group, (key, id));
+        }
         if !is_light && self.tracks_subscription(group, name) {
-            self.record_pull_subscription(pull);
+            self.record_pull_subscription(call.conn, pull);
         }
         let unfiltered_at = self.clients.groups.consumers(pull.group).and_then(|group| group.unfiltered_at);
         let follows_unfiltered = unfiltered_at.is_some_and(|at| now.mono.ms_since(at) < HOLD_AFTER_UNFILTERED_MS);
@@ -181,13 +185,14 @@ impl<S: Store> Broker<S> {
         })
     }
 
-    fn record_pull_subscription(&mut self, pull: &PullMessage<'_>) {
-        let listed = self.clients.groups.consumers(pull.group).and_then(|group| group.subscription(pull.topic));
-        let (kind, expression) = match listed.filter(|_| pull.sys_flag & pull_flag::SUBSCRIPTION == 0) {
-            Some(listed) => (&*listed.expression_type, &*listed.expression),
-            None => (pull.expression_type.unwrap_or_default(), pull.subscription.unwrap_or("*")),
+    fn record_pull_subscription(&mut self, conn: ConnId, pull: &PullMessage<'_>) {
+        let listed = self.clients.groups.consumers(pull.group).and_then(|group| group.filter(conn, pull.topic));
+        let filter = match listed.filter(|_| pull.sys_flag & pull_flag::SUBSCRIPTION == 0) {
+            Some((listed, _)) => FilterText::of(listed),
+            None => FilterText::new(pull.expression_type.unwrap_or_default(), pull.subscription.unwrap_or("*")),
         };
-        self.tables.offsets.record_use(self.now.wall, (pull.group, pull.topic), kind == "SQL92", expression);
+        let filter = self.clients.readers.sole_filter(pull.group, pull.topic, filter);
+        self.tables.offsets.record_use(self.now.wall, (pull.group, pull.topic), filter);
         self.tables.offsets.record_start(pull.group, pull.topic, pull.queue_id as u32, pull.offset);
     }
 
@@ -258,13 +263,13 @@ impl<S: Store> Broker<S> {
 
     /// Returns the filter of a pull, or `None` if the pull must be served unfiltered because the broker's copy of the
     /// subscription is outdated.
-    fn pull_filter(&mut self, pull: &PullMessage<'_>) -> Result<Option<Filter>, Refusal> {
+    fn pull_filter(&mut self, conn: ConnId, pull: &PullMessage<'_>) -> Result<Option<Filter>, Refusal> {
         if pull.sys_flag & pull_flag::SUBSCRIPTION != 0 || pull.group == READER_GROUP {
             let (kind, expression) = (pull.expression_type.unwrap_or(""), pull.subscription.unwrap_or("*"));
             return self.clients.filters.for_expression(&self.config, kind, expression).map(Some);
         }
         let group = self.clients.groups.consumers(pull.group);
-        let Some((subscription, filter)) = group.and_then(|g| g.filter(pull.topic)) else {
+        let Some((subscription, filter)) = group.and_then(|g| g.filter(conn, pull.topic)) else {
             if group.is_some() && pull.topic.starts_with(RETRY) {
                 return Ok(Some(Filter::All));
             }
@@ -297,6 +302,9 @@ impl<S: Store> Broker<S> {
 
     /// Responds to a pull, or suspends it until a message arrives or data is loaded from storage.
     pub(crate) fn run_pull(&mut self, now: Now, pull: HeldPull) -> HandlerResult<S::LogSlice> {
+        if self.must_pop(pull.call.conn, &pull.group) {
+            return Ok(Some(Reply::Pulled(PullResponse::empty(Code::PULL_RETRY_IMMEDIATELY, MUST_POP, pull.offset))));
+        }
         let start = match &pull.source {
             Source::Queue(topic, id) => self.bounds_for_read(*topic, *id, pull.offset).map(|at| (at, pull.offset)),
             Source::Light(name) => self.light_pull_start(name, pull.offset),
@@ -465,14 +473,24 @@ impl<S: Store> Broker<S> {
         if let Source::Queue(topic, queue_id) = pull.source {
             self.statistics.record_get(topic, &pull.group, slices.len() as u64, bytes);
             if pull.group != TOOLS_GROUP && pull.group != READER_GROUP {
-                let (max, topic) = (self.config.max_offsets, queues.topic_name(topic));
-                self.tables.offsets.record_pull(max, &pull.group, topic, queue_id, next as i64);
+                let (max, name) = (self.config.max_offsets, queues.topic_name(topic));
+                self.tables.offsets.record_pull(max, &pull.group, name, queue_id, next as i64);
+                if name.starts_with(RETRY) {
+                    // A retry counts toward its own topic.
+                    for (record, _) in slices.iter().filter_map(|slice| Record::parse(slice.as_ref()).ok()) {
+                        let topic = properties::get(record.properties, RETRY_TOPIC).and_then(|it| queues.topic_key(it));
+                        self.statistics.outcomes.record(&pull.group, topic, 1, None);
+                    }
+                } else {
+                    self.statistics.outcomes.record(&pull.group, Some(topic), slices.len() as u64, None);
+                }
             }
             return;
         }
         for (record, _) in slices.iter().filter_map(|slice| Record::parse(slice.as_ref()).ok()) {
             if let Some(topic) = queues.topic_key(record.topic) {
                 self.statistics.record_get(topic, &pull.group, 1, record.size() as u64);
+                self.statistics.outcomes.record(&pull.group, Some(topic), 1, None);
             }
         }
     }

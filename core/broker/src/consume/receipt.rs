@@ -84,14 +84,14 @@ impl<S: Store> Broker<S> {
     /// Records the cause with which a delivery fails unless it is acknowledged, and counts a newly reported failure.
     pub(crate) fn update_failure(
         &mut self,
-        group: &str,
+        (group, topic): (&str, &str),
         mut failure: Option<Arc<Failure>>,
         change: Change<'_>,
     ) -> Option<Arc<Failure>> {
         let was_reported = failure.as_ref().is_some_and(|it| it.cause.is_reported());
         Failure::update(&mut failure, change.failure, &self.error_slots);
         if let Some(new) = failure.as_ref().filter(|it| it.cause.is_reported() && !was_reported && !change.suspend) {
-            self.count_failure(group, &new.with(change.failure));
+            self.count_failure(group, topic, &new.with(change.failure));
         }
         failure
     }
@@ -109,7 +109,7 @@ impl<S: Store> Broker<S> {
         let popped_at = offsets.change_invisible_time(queue, offset, popped_at, (new, until), change.suspend)?;
         let failure = offsets.in_flight_message_mut(queue, offset)?.failure.take();
         self.tables.offsets.in_flight_message_mut(queue, offset)?.failure =
-            self.update_failure(&queue.0, failure, change);
+            self.update_failure((&queue.0, &queue.1), failure, change);
         self.deferred.wake_at(until);
         Some(popped_at)
     }

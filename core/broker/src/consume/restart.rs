@@ -30,7 +30,7 @@ const REJOIN_MS: u64 = 60_000;
 #[derive(Debug)]
 pub struct Restart {
     at: Now,
-    log_end: LogPos,
+    pub(super) log_end: LogPos,
     /// Whether the catalog knows of a longer log. A doubtful position then moves back, even if that repeats messages.
     has_lost: bool,
     /// The queues in which a group has had a valid position since the restart, each with a hash of the group's name.

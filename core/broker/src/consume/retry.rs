@@ -88,7 +88,7 @@ impl<S: Store> Broker<S> {
         match message.failure.as_deref() {
             _ if message.is_suspended => Verdict { is_attempt: false, ..retry },
             // The client would have reported the start of such a message.
-            Some(failure) if failure.terms.is_shared && count >= ISOLATE_AFTER => {
+            Some(failure) if failure.terms.is_shared && !failure.terms.is_started && count >= ISOLATE_AFTER => {
                 Verdict { is_attempt: false, ..retry }
             }
             Some(failure) if failure.terms.is_shared => Verdict { interruptions: Some(count + 1), ..retry },

@@ -14,6 +14,7 @@ use crate::deferred::DeliveryPlan;
 use crate::deferred::deliver::{Blocked, DELIVERY_COST, DeliveryBudget};
 use crate::tables::deleted::MAX_DELETED;
 use crate::tables::group_attributes::bound_topic;
+use crate::tables::offsets::ConsumerOffsets;
 use crate::tables::topics::{DLQ, RETRY};
 use skylark_core::auth::Actions;
 use skylark_core::ids::{Call, ConnId};
@@ -29,11 +30,14 @@ use skylark_core::wire::request::{Admin, Pop, Request};
 use skylark_store::Store;
 use skylark_store::consume_queue::TopicKey;
 
+/// The time without a pop after which a pop retry topic has no reader, in ms. A long poll lasts at most a minute.
+const READER_IDLE_MS: u64 = 70_000;
+
 /// The in-memory state of retry topics.
 #[derive(Debug, Default)]
 pub struct RetryTopics {
-    /// The connection of the latest pop on each pop retry topic.
-    readers: OrdMap<TopicKey, ConnId>,
+    /// The connection and the time of the latest pop on each pop retry topic.
+    readers: OrdMap<TopicKey, (ConnId, Instant)>,
     /// The (group, retry topic) pairs whose retries must move.
     moves: OrdSet<(String, String)>,
 }
@@ -63,7 +67,7 @@ impl<S: Store> Broker<S> {
 
     /// Records that a connection pops from one of a group's pop retry topics.
     pub(super) fn on_retry_reader(&mut self, conn: ConnId, group: &str, retry: TopicKey) {
-        if self.retry_topics.readers.insert(retry, conn).is_none_or(|last| !self.clients.addrs.contains_key(&last)) {
+        if self.retry_topics.readers.insert(retry, (conn, self.now.mono)).is_none_or(|last| !self.is_reading(last)) {
             self.find_stranded_retries(group);
         }
     }
@@ -164,7 +168,7 @@ impl<S: Store> Broker<S> {
     pub(crate) fn scan_retry_topics(&mut self) {
         let mut groups: Vec<String> = self.clients.groups.all_consumers().map(|(name, _)| name.into()).collect();
         // A pop consumer needs no heartbeat.
-        for (key, _) in self.retry_topics.readers.iter().filter(|(_, conn)| self.clients.addrs.contains_key(conn)) {
+        for (key, _) in self.retry_topics.readers.iter().filter(|(_, reader)| self.is_reading(**reader)) {
             groups.extend(
                 self.retry_owners(self.log.queues().topic_name(*key)).into_iter().map(|(group, _)| group.into()),
             );
@@ -195,7 +199,7 @@ impl<S: Store> Broker<S> {
             let is_popping = |name: &&str| retried_topic(name, group).is_some() && self.has_pop_reader(name);
             return name.strip_prefix(RETRY) == Some(group)
                 && self.has_waiting_retries(group, name)
-                && !self.subscribes(group, name)
+                && !self.pulls_own_retries(group)
                 && self.exclusive_owners(name).is_empty()
                 && self.tables.offsets.topics(group).iter().any(is_popping);
         };
@@ -233,13 +237,26 @@ impl<S: Store> Broker<S> {
 
     fn has_pop_reader(&self, name: &str) -> bool {
         let reader = self.tables.topics.get(name).and_then(|topic| self.retry_topics.readers.get(&topic.key));
-        reader.is_some_and(|conn| self.clients.addrs.contains_key(conn))
+        reader.is_some_and(|reader| self.is_reading(*reader))
+    }
+
+    fn is_reading(&self, (conn, at): (ConnId, Instant)) -> bool {
+        self.clients.addrs.contains_key(&conn) && self.now.mono.ms_since(at) < READER_IDLE_MS
+    }
+
+    /// Returns whether a member reads a group's own retry topic. Beside members that pop, its queues can be assigned to
+    /// one of those.
+    fn pulls_own_retries(&self, group: &str) -> bool {
+        let (name, members) = (format!("{RETRY}{group}"), self.clients.groups.consumers(group));
+        let has_poppers = members.is_some_and(|it| it.must_pop || it.profiles().any(|profile| !profile.pulls));
+        let is_owned = |(key, queues)| (0..queues).all(|id| self.is_owned(group, (key, id)));
+        self.subscribes(group, &name) && (!has_poppers || self.read_queues(&name).is_some_and(is_owned))
     }
 
     /// Returns whether a group has pull consumers of `topic` and of its own retry topic, and no pop consumer of `topic`.
     fn pulls_only(&self, group: &str, topic: &str) -> bool {
         self.subscribes(group, topic)
-            && self.subscribes(group, &format!("{RETRY}{group}"))
+            && self.pulls_own_retries(group)
             && !self.tables.modes.get(topic, group).pop
             && !self.has_pop_reader(&self.pop_retry_topic(group, topic))
     }
@@ -258,8 +275,14 @@ impl<S: Store> Broker<S> {
     /// Moves a group's retries out of the topic `name`. Returns `false` if their destination cannot be created.
     fn move_topic(&mut self, now: Now, group: &str, name: &str, budget: &mut DeliveryBudget) -> Result<bool, Blocked> {
         let Some(key) = self.tables.topics.get(name).map(|topic| topic.key) else { return Ok(false) };
+        // The consumers of the topic's in-flight messages can still acknowledge them, unless the topic has a new name.
+        let keeps_popped = retried_topic(name, group).is_some_and(|topic| self.pop_retry_topic(group, topic) == name);
+        let next_retry = |broker: &Self, id| {
+            let start = broker.tables.offsets.pull_start(group, name, id).filter(|_| keeps_popped).unwrap_or(0) as u64;
+            Some(broker.next_retry(group, key, id)?.max(start)).filter(|next| *next < broker.known_bounds(key, id).max)
+        };
         for id in 0..self.log.queues().queue_count(key) {
-            while let Some(offset) = self.next_retry(group, key, id) {
+            while let Some(offset) = next_retry(self, id) {
                 budget.spend(DELIVERY_COST)?;
                 let (unit, mut result) = (self.read_cq_unit((key, id), offset)?, Ok(()));
                 if unit.size > 0 {
@@ -270,7 +293,8 @@ impl<S: Store> Broker<S> {
                 let (offsets, max) = (&mut self.tables.offsets, self.config.max_offsets);
                 offsets.required_flush_pos = self.log.end();
                 offsets.take_reset(group, name, id);
-                if result.and_then(|()| offsets.try_commit(max, group, name, id, offset as i64 + 1)).is_err() {
+                let commit = if keeps_popped { ConsumerOffsets::try_advance } else { ConsumerOffsets::try_commit };
+                if result.and_then(|()| commit(offsets, max, group, name, id, offset as i64 + 1)).is_err() {
                     return Ok(false);
                 }
             }

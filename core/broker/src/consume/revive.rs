@@ -2,8 +2,8 @@
 //! incremented retry count to the pop retry topic. Once the retry limit is reached, the copy goes to the dead-letter
 //! topic instead.
 //!
-//! The copy goes to queue 0, or with `useSeparateRetryQueue` to the queue with the id of the original's queue. The
-//! retry topic grows as needed. Pops read all of its queues, whatever the setting.
+//! The copy goes to queue 0, or to the queue with the id of the original's queue: with `useSeparateRetryQueue`, and
+//! for the workers of a priority topic. The retry topic grows as needed. Pops read all of its queues, whatever the setting.
 //!
 //! Invariants (DEL-1):
 //!
@@ -18,11 +18,14 @@ use skylark_core::record::Record;
 use skylark_core::record::failure::INTERRUPTIONS;
 use skylark_core::record::properties::{self, FIRST_POP_TIME, ORIGIN_GROUP};
 use skylark_core::time::{Instant, Now, Unix};
+use skylark_core::topic_attributes::MESSAGE_TYPE;
+use skylark_core::wire::body::losses::{Loss, LossCause};
 use skylark_core::wire::names::{RETRY_PREFIX, retried_topic};
 use skylark_store::Store;
 use skylark_store::consume_queue::{CqUnit, TopicKey};
 
 use super::retry::{Original, dead_letter_plan};
+use super::sharing::{RECHECK_MS, Unclaimed};
 use crate::Broker;
 use crate::deferred::DeliveryPlan;
 use crate::deferred::deliver::{Blocked, DELIVERY_COST, DeliveryBudget};
@@ -77,16 +80,33 @@ impl<S: Store> Broker<S> {
         }
         let message = self.tables.offsets.in_flight_message(group_queue, offset).cloned();
         if let Some(message) = message.filter(|_| unit.size > 0 && !planted(Bug::ForgottenPop)) {
+            let mut fate = Unclaimed::Moves;
             self.deliver_record(now, unit.at, unit.size, budget, |broker, record| {
                 let is_expected = (record.topic, record.queue_id, record.queue_offset) == (topic, *id as i32, offset);
-                (is_expected && !broker.is_past_reserve_time(record))
-                    .then(|| broker.retry_plan(now, group, record, &message))
+                let is_live = is_expected && !broker.is_past_reserve_time(record);
+                if is_live && message.is_unclaimed() {
+                    fate = broker.judge_unclaimed(group, record);
+                }
+                (is_live && fate == Unclaimed::Moves).then(|| broker.retry_plan(now, group, record, &message))
             })?;
+            if fate == Unclaimed::Waits {
+                self.tables.offsets.change_invisible_time(
+                    group_queue,
+                    offset,
+                    at,
+                    (at, now.mono.plus_ms(RECHECK_MS)),
+                    true,
+                );
+                return Ok(());
+            } else if fate == Unclaimed::IsSkipped {
+                let topic = retried_topic(topic, group).unwrap_or(topic);
+                self.report_loss(Loss { messages: 1, ..Loss::new(LossCause::Unmatched, group, topic) });
+            }
             self.tables.offsets.required_flush_pos = self.log.end();
             // One crash interrupts many messages, so only a repeated interruption counts as a failure.
             let failure =
                 message.failure.as_deref().filter(|it| !it.terms.is_shared || topic.starts_with(RETRY_PREFIX));
-            self.count_expiry(group, failure.filter(|_| !message.is_suspended));
+            self.count_expiry(group, topic, failure.filter(|_| !message.is_suspended));
         }
         self.tables.offsets.acknowledge(group_queue, offset, at);
         Ok(())
@@ -104,12 +124,19 @@ impl<S: Store> Broker<S> {
                 None => record.topic.to_owned(),
             };
             let mut queue_id = 0;
-            if self.config.separate_retry_queues {
+            let original = Original::of(record, is_copy);
+            let has_levels = self.tables.topics.get(&to).is_some_and(|topic| topic.policy.is_priority());
+            if verdict.is_attempt {
+                let failures =
+                    record.reconsume_times.saturating_add(1).saturating_sub(verdict.interruptions.unwrap_or(0));
+                self.count_attempts(group, original.topic, failures);
+            }
+            if self.config.separate_retry_queues || has_levels {
                 queue_id = record.queue_id as u32;
                 let queues = self.tables.topics.get(record.topic).map_or(0, |topic| topic.config.write_queues);
                 self.grow_retry_topic(now, &to, queues.max(record.queue_id + 1));
             }
-            let mut added = Original::of(record, is_copy).retry();
+            let mut added = original.retry();
             added.push((ORIGIN_GROUP, group.to_owned().into()));
             added
                 .push((INTERRUPTIONS, verdict.interruptions.map(|count| count.to_string()).unwrap_or_default().into()));
@@ -139,6 +166,17 @@ impl<S: Store> Broker<S> {
         if (readable..used).any(|id| self.next_retry(group, retry, id).is_some()) {
             let name = String::from(name);
             self.grow_retry_topic(now, &name, used as i32);
+        }
+    }
+
+    /// Makes an existing retry topic a priority topic, so that retries keep their levels.
+    pub(super) fn add_retry_levels(&mut self, now: Now, name: &str, levels: i32) {
+        self.grow_retry_topic(now, name, levels);
+        if let Some(topic) = self.tables.topics.get(name).filter(|topic| !topic.policy.is_priority()) {
+            let mut config = topic.config.clone();
+            config.attributes.retain(|(key, _)| key != MESSAGE_TYPE);
+            config.attributes.push((MESSAGE_TYPE.into(), "PRIORITY".into()));
+            self.set_topic(now, config);
         }
     }
 

@@ -25,7 +25,7 @@ const READ_AHEAD_BATCHES: usize = 16;
 /// Number of queue entries read at a time.
 const SCAN_BATCH: usize = 64;
 /// Maximum number of bytes that the SQL92 filter examines in one scan. The last message may exceed the limit.
-const MAX_FILTER_BYTES: usize = 8 << 20;
+pub(super) const MAX_FILTER_BYTES: usize = 8 << 20;
 
 /// The most that one scan collects. The first match is always included, whatever its size.
 #[derive(Clone, Copy)]
@@ -75,6 +75,23 @@ impl<S: Store> Broker<S> {
             &mut |offset, count, units| queues.read(topic, queue_id, offset, count, units),
             |bytes, unit, offset| record::header_matches(bytes, unit.at, queue_id, offset),
         )
+    }
+
+    /// Returns the record at an offset, or `None` if it is deleted or corrupt.
+    pub(super) fn scan_one(
+        &self,
+        (topic, id): (TopicKey, u32),
+        offset: QueueOffset,
+    ) -> Result<Option<S::LogSlice>, CacheMiss> {
+        let queues = self.log.queues();
+        let mut batch = self.scan(
+            offset.max(queues.bounds(topic, id).min)..offset + 1,
+            ScanLimits::ONE,
+            &Filter::All,
+            &mut |offset, count, units| queues.read(topic, id, offset, count, units),
+            |bytes, unit, offset| record::header_matches(bytes, unit.at, id, offset),
+        )?;
+        Ok(batch.slices.pop())
     }
 
     /// Scans the offsets `from..end` as [`Self::scan_queue`] describes. `read_units` appends up to a given number of

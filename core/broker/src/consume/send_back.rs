@@ -150,6 +150,7 @@ impl<S: Store> Broker<S> {
             batch: false,
             attempt: None,
             after: None,
+            is_any_queue: false,
             body: record.body,
         };
         let props =
@@ -157,7 +158,10 @@ impl<S: Store> Broker<S> {
         let stored = self.put(now, record.born_host, &send, &props, &destination, &added)?;
         // An operator resends a dead letter with the same request.
         if !record.topic.starts_with(DLQ) {
-            self.count_failure(&request.group, &request.failure);
+            self.count_failure(&request.group, original.topic, &request.failure);
+            if level.is_some() {
+                self.count_attempts(&request.group, original.topic, attempts);
+            }
         }
         if level.is_none() {
             self.count_dead_letter(&request.group, original.topic);
@@ -172,7 +176,7 @@ impl<S: Store> Broker<S> {
         if let Some(group) =
             topic.strip_prefix(RETRY).or(topic.strip_prefix(DLQ)).filter(|group| self.is_member(conn, group))
         {
-            self.count_failure(group, &self.expiry_on(conn, group).with((Cause::Handler, "")));
+            self.count_failure(group, "", &self.expiry_on(conn, group).with((Cause::Handler, "")));
         }
     }
 

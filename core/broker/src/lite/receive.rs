@@ -257,7 +257,7 @@ impl<S: Store> Broker<S> {
         let previous = self.lite.leases.take(key);
         let failure = previous.as_ref().and_then(|lease| lease.failure.clone());
         let has_failed = previous.as_ref().and_then(|lease| lease.messages.first()).is_some_and(|it| !it.is_suspended);
-        self.count_expiry(group, failure.as_deref().filter(|_| has_failed));
+        self.count_expiry(group, queue, failure.as_deref().filter(|_| has_failed));
         let until = now.mono.plus_ms(pop.invisible_ms);
         let mut messages = Vec::with_capacity(scanned.slices.len());
         for slice in scanned.slices {
@@ -329,6 +329,7 @@ impl<S: Store> Broker<S> {
         self.statistics.record_read(&pop.group, true, 0);
         if let Some(topic) = self.tables.topics.get(parent) {
             self.statistics.record_get(topic.key, &pop.group, count, bytes);
+            self.statistics.outcomes.record(&pop.group, Some(topic.key), count, None);
         }
         self.clients.quotas.charge(now.mono, QuotaKey::Consumer(pop.call.conn), self.config.client_quota, count, bytes);
         if let Some(member) = self.lite.members.get_mut(pop.member) {
@@ -366,7 +367,7 @@ impl<S: Store> Broker<S> {
         }
         // The later messages of a failed batch are returned or renewed, which must not hide the failure.
         if !change.suspend && (index == 0 || change.failure.0 != Cause::Expired) {
-            lease.failure = self.update_failure(&key.0, lease.failure.take(), change);
+            lease.failure = self.update_failure((&key.0, &key.1), lease.failure.take(), change);
         }
         lease.is_expired = false;
         self.lite.leases.put(key.clone(), lease);

@@ -48,8 +48,11 @@ impl<S: Store> Broker<S> {
             self.history.events.push(self.now.wall, EventKind::MessagesLost, &loss.topic, &loss.group);
         }
         self.writer.mark_changed(Table::Losses);
-        // Messages expire one at a time, which would flood the log.
-        if is_new || is_from_deletion || loss.cause != LossCause::Expiry.name() {
+        // Messages expire and are skipped one at a time, which would flood the log.
+        if is_new
+            || is_from_deletion
+            || !matches!(LossCause::parse(&loss.cause), Some(LossCause::Expiry | LossCause::Unmatched))
+        {
             self.out.push_back(Output::Event(ServerEvent::MessagesLost(loss.into())));
         }
     }

@@ -125,6 +125,8 @@ pub struct Broker<S: Store> {
     /// On a Raft leader, the responses whose table changes are not yet in an entry.
     #[cfg(feature = "raft")]
     pub(crate) commit_waiters: alloc::vec::Vec<PendingAck<S::LogSlice>>,
+    /// The responses that start jobs, each with the version of the offset table that must be saved first.
+    pub(crate) save_waiters: alloc::vec::Vec<(skylark_core::backend::table_writer::Version, Call, Reply<S::LogSlice>)>,
     pub(crate) deferred: Deferred,
     pub(crate) expiry: Expiry,
     pub(crate) retention: RetentionState,
@@ -267,6 +269,7 @@ impl<S: Store> Broker<S> {
             held_checkpoint: None,
             #[cfg(feature = "raft")]
             commit_waiters: alloc::vec::Vec::new(),
+            save_waiters: alloc::vec::Vec::new(),
             deferred,
             expiry: Expiry::default(),
             clients: Clients::default(),
@@ -457,6 +460,7 @@ impl<S: Store> Machine for Broker<S> {
         self.parked.pulls.take_selected(Some(conn), &|_| true);
         self.cancel_pops(conn, None);
         self.clients.claims.on_closed(conn);
+        self.clients.pullers.on_closed(conn);
         self.on_bridge_closed(conn);
         self.edges.on_closed(now.mono, conn);
         self.lanes.on_closed(conn);
@@ -576,6 +580,7 @@ impl<S: Store> Machine for Broker<S> {
             self.log.dedup.expire(now.wall + -(self.config.dedup_window_ms as i64));
             drop(core::mem::take(&mut self.parked.dedup_loads));
             self.scan_lite_groups(now);
+            self.scan_readers();
             self.scan_retry_topics();
             self.clients.quotas.expire(now.mono);
             self.clients.subjects.expire(now.mono, |group| self.tables.offsets.group_in_flight(group) > 0);
@@ -721,7 +726,7 @@ impl<S: Store> Broker<S> {
             Request::UnregisterClient { producer_group, consumer_group, .. } => {
                 self.unregister_client(call.conn, producer_group, consumer_group)
             }
-            Request::ConsumerList { group } => self.consumer_list(group),
+            Request::ConsumerList { group } => self.consumer_list(call.conn, group),
             Request::UpdateTopic { config } => self.update_topic(now, call, config),
             Request::TopicConfigs => self.topic_configs(),
             #[cfg(not(target_family = "wasm"))]

@@ -29,7 +29,7 @@ impl<S: Store> Broker<S> {
         }
         let heartbeat = &*self.without_invalid_groups(call, heartbeat);
         #[cfg(feature = "grpc")]
-        let heartbeat = &*self.with_known_subscriptions(heartbeat);
+        let heartbeat = &*self.with_known_subscriptions(call.conn, heartbeat);
         let principal = &self.clients.principals.get(&call.conn).map(Principal::identity).unwrap_or_default();
         self.clients.groups.check_capacity((call.conn, principal), heartbeat, self.config.max_client_bytes)?;
         for data in &heartbeat.consumers {
@@ -52,10 +52,6 @@ impl<S: Store> Broker<S> {
         let principal = &self.clients.principals.get(&call.conn).map(Principal::identity).unwrap_or_default();
         let (changed, sub_changed) =
             self.clients.groups.apply_heartbeat(now.mono, (call.conn, principal), heartbeat, compile);
-        self.out.extend(self.clients.groups.take_conflicts().map(|(group, conflict)| {
-            let (members, subscriptions) = (conflict.members, conflict.subscriptions);
-            Output::Event(ServerEvent::SubscriptionConflict { group, members, subscriptions })
-        }));
         if let Some(other) = self.clients.groups.take_duplicate() {
             let client = heartbeat.client_id.chars().take(100).collect();
             let addresses = [self.peer(call.conn), self.peer(other)];
@@ -75,20 +71,20 @@ impl<S: Store> Broker<S> {
         Cow::Owned(Heartbeat { consumers, ..heartbeat.clone() })
     }
 
-    /// Completes a heartbeat that lists only some of a client's subscriptions with the group's other subscriptions.
+    /// Completes a heartbeat that lists only some of a client's subscriptions with its other known ones.
     ///
     /// The gRPC service sends such a heartbeat, marked by `without_sub` and no fingerprint, for a client whose settings
-    /// it lost in a restart. The missing topics must neither leave the group nor count as a subscription conflict.
+    /// it lost in a restart.
     #[cfg(feature = "grpc")]
-    fn with_known_subscriptions<'b>(&self, heartbeat: &'b Heartbeat) -> Cow<'b, Heartbeat> {
+    fn with_known_subscriptions<'b>(&self, conn: ConnId, heartbeat: &'b Heartbeat) -> Cow<'b, Heartbeat> {
         let [data] = &heartbeat.consumers[..] else { return Cow::Borrowed(heartbeat) };
         if !heartbeat.without_sub || heartbeat.fingerprint != 0 || data.subscriptions.is_empty() {
             return Cow::Borrowed(heartbeat);
         }
         let mut listed: Vec<&str> = data.subscriptions.iter().map(|listed| &*listed.topic).collect();
         skylark_core::sorted::sort(&mut listed);
-        let group = self.clients.groups.consumers(&data.group);
-        let known = group.into_iter().flat_map(crate::clients::groups::ConsumerGroup::subscriptions);
+        let profile = self.clients.groups.consumers(&data.group).and_then(|group| group.profile_of(conn));
+        let known = profile.into_iter().flat_map(crate::clients::groups::Profile::subscriptions);
         let mut data = data.clone();
         data.subscriptions.extend(known.filter(|known| listed.binary_search(&&*known.topic).is_err()).cloned());
         Cow::Owned(Heartbeat { consumers: [data].into(), without_sub: false, ..heartbeat.clone() })
@@ -117,9 +113,11 @@ impl<S: Store> Broker<S> {
         Ok(Some(Reply::Done))
     }
 
-    pub(crate) fn consumer_list(&self, group: &str) -> HandlerResult<S::LogSlice> {
+    pub(crate) fn consumer_list(&self, conn: ConnId, group: &str) -> HandlerResult<S::LogSlice> {
         if let Some(members) = self.clients.groups.consumers(group) {
-            return Ok(Some(Reply::Body(ConsumerIds { ids: members.client_ids() }.encode())));
+            let ids = members.profile_of(conn).map_or_else(|| members.client_ids(), |own| members.peers(own));
+            let must_pop = self.must_pop(conn, group).then_some(true);
+            return Ok(Some(Reply::Body(ConsumerIds { ids, must_pop }.encode())));
         }
         // The consumer list is the first request that a consumer sends after its heartbeat, so report an invalid group
         // name here.
@@ -139,6 +137,11 @@ impl<S: Store> Broker<S> {
         for (group, members) in changed {
             // A group's lag covers only the topics that its members subscribe to.
             self.tables.offsets.touch_group(&group);
+            self.update_readers(&group, None);
+            // A member that has left may have owned queues.
+            if self.may_have_owners(&group) {
+                self.wake_group_pops(&group, false);
+            }
             if self.tables.groups.get(&group).is_some_and(|config| !config.notify) {
                 continue;
             }

@@ -37,6 +37,7 @@ impl<S: Store> Broker<S> {
         if !lock {
             for (key, _) in queues {
                 self.unlock_queue(now, group, key, client);
+                self.release_queue(call.conn, &(group.as_str().into(), key.0, key.1));
             }
             return Ok(Some(Reply::Done));
         }
@@ -53,6 +54,12 @@ impl<S: Store> Broker<S> {
         }
         let knows_all = self.knows_all_locks() && self.clients.locks.incomplete_until.is_none_or(|at| at <= now.mono);
         queues.retain(|((_, id), queue)| !self.has_missed_skip(group, &queue.topic, *id));
+        queues.retain(|(key, queue)| {
+            let claimant = self.clients.claims.holder(&(group.as_str().into(), key.0, key.1));
+            let is_claimed = claimant.is_some_and(|conn| conn != call.conn && self.is_member(conn, group));
+            self.clients.locks.contains(group, *key)
+                || !(is_claimed || self.has_ordered_batch(group, &queue.topic, key.1))
+        });
         let locks = &mut self.clients.locks;
         for (key, _) in queues.iter().filter(|_| self.config.in_browser) {
             let holder = locks.holder(group, *key).filter(|holder| holder != client);

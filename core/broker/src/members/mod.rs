@@ -2,4 +2,6 @@
 
 mod heartbeat;
 mod locks;
+mod ownership;
 mod persist_locks;
+mod readers;

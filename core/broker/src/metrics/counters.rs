@@ -330,7 +330,6 @@ impl Statistics {
         }
         let amount = Amount { count, bytes };
         self.total[1].add(amount);
-        self.outcomes.record(group, count, None);
         if let Some(counter) = self.group(topic, group) {
             counter.add(amount);
         }

@@ -136,6 +136,12 @@ const CONFLICT: MetricDesc =
 const FAILURES: MetricDesc = counter("skylark_consumer_failures_total", "Failed deliveries");
 const RECENT_DELIVERIES: MetricDesc = gauge("skylark_consumer_recent_deliveries", "Recent deliveries");
 const RECENT_FAILURES: MetricDesc = gauge("skylark_consumer_recent_failures", "Recent failed deliveries");
+const TOPIC_DELIVERIES: MetricDesc =
+    gauge("skylark_subscription_recent_deliveries", "Recent deliveries to a group from one topic");
+const TOPIC_FAILURES: MetricDesc =
+    gauge("skylark_subscription_recent_failures", "Recent failed deliveries from one topic");
+const UNMATCHED: MetricDesc =
+    gauge("skylark_subscription_unmatched_messages", "Messages that wait for a consumer with a matching filter");
 const RETRYING: MetricDesc = gauge("skylark_consumer_retrying_messages", "Failed messages that wait for a retry");
 
 /// Metrics are collected in batches. This cursor records where the next batch starts.
@@ -423,7 +429,13 @@ impl<S: Store> Broker<S> {
         let activity = self.group_activity(group, true, &mut |topic, ms| {
             metrics.add(WAITING, &(name.clone() + &label("topic", topic)), ms);
         });
-        metrics.add(BLOCKED, &name, activity.blocked.map_or(0, |queue| queue.value));
+        metrics.add(BLOCKED, &name, activity.blocked_queue().map_or(0, |queue| queue.value));
+        for topic in &activity.topics {
+            let labels = name.clone() + &label("topic", &topic.topic);
+            metrics.add(TOPIC_DELIVERIES, &labels, topic.recent_deliveries);
+            metrics.add(TOPIC_FAILURES, &labels, topic.recent_failures);
+            metrics.add(UNMATCHED, &labels, topic.unmatched);
+        }
         metrics.add(CONFLICT, &name, activity.has_conflict.into());
         metrics.add(RECENT_DELIVERIES, &name, activity.recent_deliveries);
         metrics.add(RECENT_FAILURES, &name, activity.recent_failures);

@@ -1,10 +1,14 @@
 //! Long polling for pop and notification requests.
 //!
 //! A new message wakes one pop per consumer group: the oldest pop that matches the message. It also wakes the group's
-//! notification requests that arrived before that pop.
+//! notification requests that arrived before that pop. If that pop may leave the message to another filter, the oldest pop of
+//! each other filter wakes too.
+
+use alloc::sync::Arc;
 
 use super::reads::{ParkedReads, Read};
 use crate::clients::filter::Filter;
+use crate::clients::readers::Selector;
 use skylark_core::ids::Call;
 use skylark_core::prelude::*;
 use skylark_core::time::Instant;
@@ -55,6 +59,10 @@ pub struct HeldPop {
     /// Maximum number of messages to return.
     pub max: usize,
     pub filter: Filter,
+    /// The filter's entry in `clients::readers`, if it has one.
+    pub selector: Option<Arc<Selector>>,
+    /// Whether the request has the field `lease`, which only Skylark's clients send.
+    pub is_skylark: bool,
     /// The client's attempt id for an orderly pop, which may be an empty string. `None` if the pop is not orderly.
     pub order: Option<String>,
     pub start: PopStart,
@@ -68,6 +76,15 @@ pub struct HeldPop {
 }
 
 impl HeldPop {
+    /// Returns whether the request is from a worker of Skylark's clients or of the HTTP API.
+    pub fn is_worker(&self) -> bool {
+        match &self.protocol {
+            Protocol::Remoting => self.lease_ms > Some(0),
+            #[cfg(feature = "grpc")]
+            Protocol::Grpc(receiver) => receiver.is_worker,
+        }
+    }
+
     /// Returns whether a response may have messages of only one queue. The Java and Node.js push consumers process an
     /// ordered response in sequence, so one failing message would block every queue in it.
     pub fn takes_one_queue(&self) -> bool {
@@ -110,10 +127,18 @@ impl ParkedReads<HeldPop> {
         let mut woken = Vec::new();
         let keys = self.keys_from((topic, String::new())).take_while(|key| key.0 == topic);
         for key in keys.filter(|key| group.is_none_or(|group| group == key.1)) {
+            let mut served = Vec::new();
             for (id, pop) in self.waiting(key).filter(|(_, pop)| is_match(pop)) {
+                let reader = pop.selector.as_ref().map(|selector| selector.id);
+                if served.contains(&reader) {
+                    continue;
+                }
                 woken.push(id);
-                if pop.kind != PopKind::Notification {
-                    break;
+                match pop.filter {
+                    _ if pop.kind == PopKind::Notification => {}
+                    Filter::All => break,
+                    Filter::Tags(_) if tags.is_some() => break,
+                    _ => served.push(reader),
                 }
             }
         }

@@ -98,6 +98,7 @@ impl<S: Store> Broker<S> {
             batch: false,
             attempt: None,
             after: None,
+            is_any_queue: false,
             body: b"0",
         };
         // A cancellation message is never delivered, so the topic need not be writable, and no lite topic is needed.

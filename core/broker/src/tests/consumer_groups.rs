@@ -12,6 +12,7 @@ pub(super) fn consumer_heartbeat(id: &str, group: &str, subscriptions: Vec<Subsc
         consume_type: "CONSUME_PASSIVELY".into(),
         message_model: "CLUSTERING".into(),
         from: "CONSUME_FROM_LAST_OFFSET".into(),
+        read_mode: skylark_core::wire::types::ReadMode::Unknown,
         subscriptions,
     };
     Heartbeat { client_id: id.into(), consumers: vec![data], ..Default::default() }

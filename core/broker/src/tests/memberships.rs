@@ -88,13 +88,17 @@ fn subscription_conflict_is_reported_once() {
     assert!(body.contains(expected), "{body}");
 
     let mut world = World::plain();
-    world.send_heartbeat(1, consumer_heartbeat("one", "G", vec![subscription("T", "*")]));
+    let pulling =
+        |id, topic, tags| consumer_heartbeat(id, "G", vec![subscription(topic, tags), subscription("%RETRY%G", "*")]);
+    world.send_heartbeat(1, pulling("one", "T", "*"));
     world.send_heartbeat(2, consumer_heartbeat("two", "G", vec![subscription("U", "*")]));
-    assert_eq!(world.take_conflicts(), [conflict(["T: *", "U: *"])], "different topics also conflict");
+    assert!(world.take_conflicts().is_empty(), "a member that pops another topic is independent");
+    world.send_heartbeat(2, pulling("two", "U", "*"));
+    assert_eq!(world.take_conflicts(), [conflict(["T: *", "U: *"])], "Apache's clients would get each other's retries");
     // The same client id appears on a second connection with another subscription. A client does not conflict with
     // itself.
     let mut world = World::plain();
-    world.send_heartbeat(1, consumer_heartbeat("one", "G", vec![subscription("T", "*")]));
-    world.send_heartbeat(2, consumer_heartbeat("one", "G", vec![subscription("T", "a")]));
+    world.send_heartbeat(1, pulling("one", "T", "*"));
+    world.send_heartbeat(2, pulling("one", "T", "a"));
     assert!(world.take_conflicts().is_empty());
 }

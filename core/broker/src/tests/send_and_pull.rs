@@ -256,6 +256,7 @@ fn heartbeat_registers_consumer_and_pull_commits_offset() {
             consume_type: "CONSUME_PASSIVELY".into(),
             message_model: "CLUSTERING".into(),
             from: "CONSUME_FROM_LAST_OFFSET".into(),
+            read_mode: skylark_core::wire::types::ReadMode::Unknown,
             subscriptions,
         }],
         ..Default::default()

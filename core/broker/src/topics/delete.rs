@@ -61,6 +61,7 @@ impl<S: Store> Broker<S> {
         }
         self.tables.groups.remove(now.wall, group);
         self.statistics.outcomes.remove(group);
+        self.clients.readers.remove(group, None);
         self.sync_lite_groups([group]);
         if with_offsets {
             self.delete_group_offsets(now, group);

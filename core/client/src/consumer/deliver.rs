@@ -3,11 +3,13 @@
 //! Compressed bodies can be a thousand times larger than their response. The client therefore decodes a response only
 //! up to the queue's prefetch limit, and keeps the remaining records until acks free enough space.
 
+use skylark_core::ids::ConnId;
 use skylark_core::prelude::*;
 use skylark_core::record::properties::{MOVED_FROM, MOVED_OFFSET};
 use skylark_core::time::Now;
+use skylark_core::wire::request::QueueRef;
 
-use super::process_queue::{DeliveryState, PopOutcome, Unacked};
+use super::process_queue::{DeliveryState, PopOutcome, ProcessQueue, Unacked};
 use super::received::{Batch, Received};
 use crate::config::StartFrom;
 use crate::error::{ClientError, corrupt_message};
@@ -33,6 +35,22 @@ impl Client {
             self.ack_popped(now, consumer, queue, offsets);
         }
         self.process_pending(now);
+    }
+
+    /// Drops a pulled message that an operator has made a dead letter, and keeps the progress after it.
+    pub(crate) fn on_message_skipped(&mut self, now: Now, conn: ConnId, group: &str, queue: QueueRef<'_>, offset: u64) {
+        let is_match = |at: &ProcessQueue| {
+            (&*at.queue.topic, at.queue.id) == (queue.topic, queue.queue_id)
+                && self.consumers.groups.get(&at.group).is_some_and(|it| *it.name == *group)
+                && self.routes.master(&at.queue.broker) == self.connections.address_of(conn)
+        };
+        let Some((assign, at)) = self.consumers.assigned.iter().find(|(_, at)| is_match(at)) else { return };
+        let (assign, queue) = (*assign, at.queue.clone());
+        for consumer in self.receivers(at.group, &queue) {
+            self.events.push_back(Event::LeaseLost { consumer, queue: queue.clone(), offset, is_skipped: true });
+        }
+        self.apply_acks(now, assign, &[offset]);
+        self.commit(now, assign);
     }
 
     /// Returns whether the offset of a delivered message now belongs to another message, as it can after a restore.

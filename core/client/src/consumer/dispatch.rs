@@ -3,15 +3,13 @@
 //! Invariants:
 //! - A worker has at most `concurrency` undecided jobs, across all brokers.
 //! - A job that cannot start within [`MAX_WAIT_MS`] returns to its broker, unless it is a suspect.
-//! - An isolated job starts only after its broker has confirmed the isolation.
+//! - `suspects` starts the jobs that may have crashed a worker.
 
 use alloc::sync::Arc;
 
 use skylark_core::prelude::*;
-use skylark_core::record::failure::ISOLATE_AFTER;
 use skylark_core::time::{Instant, Now};
 
-use super::TopicSubscription;
 use super::process_queue::{ANY_QUEUE, Isolation, PopOutcome, Popped, ProcessQueue};
 use super::received::Received;
 use crate::timers::Timer;
@@ -24,9 +22,6 @@ const PREFETCH_MS: u64 = 50;
 const MAX_PREFETCH: usize = 1024;
 /// The time for which the pop from a broker with a backlog keeps the other brokers from filling its slots, in ms.
 const RESERVATION_MS: u64 = 1_000;
-/// The longest time for which an isolation holds up a consumer that is not a worker, in ms. Its application may be holding
-/// messages until it gets more.
-const MAX_ISOLATION_MS: u64 = 60_000;
 
 /// The speed of a worker's recent jobs.
 #[derive(Debug, Default)]
@@ -56,21 +51,6 @@ impl Pace {
     }
 }
 
-impl TopicSubscription {
-    /// Returns whether a job must run alone, so that its broker can blame it for a crash. `is_sole` is whether the
-    /// client has no other consumer.
-    pub(super) fn must_isolate(&self, job: &Received, is_sole: bool) -> bool {
-        let is_last = self.handling.retries.is_some_and(|retries| i64::from(job.reconsume_times) >= retries.into());
-        let is_serial = if self.is_worker() {
-            self.handling.concurrency == 1
-        } else {
-            self.options.prefetch == 1 && self.assigned.len() == 1
-        };
-        let interruptions = job.interruptions();
-        interruptions >= ISOLATE_AFTER || is_last && (interruptions > 0 || is_serial && is_sole)
-    }
-}
-
 impl Client {
     /// Delivers the waiting messages of the consumer that pops from `assign`, and pops more.
     pub(crate) fn pop(&mut self, now: Now, assign: AssignId) {
@@ -92,9 +72,8 @@ impl Client {
         for broker in brokers {
             self.return_unstarted(now, *broker, is_paused);
         }
-        let running = self.queues(brokers).flat_map(|at| &at.popped).filter(|job| job.is_running()).count();
         let mut free = 0;
-        if !self.isolate(now, consumer, brokers, running, is_worker) {
+        if let Some(running) = self.start_suspects(now, consumer, brokers, is_worker.then_some(slots)) {
             let waiting: usize = self.queues(brokers).map(|at| at.waiting.len()).sum();
             self.deliver_waiting(now, consumer, brokers, slots.saturating_sub(running).min(waiting));
             let prefetch = if self.queues(brokers).any(|at| at.has_leases) { prefetch } else { 0 };
@@ -113,7 +92,7 @@ impl Client {
         }
     }
 
-    fn queues<'a>(&'a self, brokers: &'a [AssignId]) -> impl Iterator<Item = &'a ProcessQueue> {
+    pub(super) fn queues<'a>(&'a self, brokers: &'a [AssignId]) -> impl Iterator<Item = &'a ProcessQueue> {
         brokers.iter().filter_map(|assign| self.consumers.assigned.get(assign))
     }
 
@@ -137,60 +116,6 @@ impl Client {
         for serial in serials {
             self.apply_outcome(now, assign, serial);
         }
-    }
-
-    /// Advances the job that must run alone. Returns whether the consumer's other jobs must wait.
-    fn isolate(
-        &mut self,
-        now: Now,
-        consumer: ConsumerId,
-        brokers: &[AssignId],
-        running: usize,
-        is_worker: bool,
-    ) -> bool {
-        let is_overdue = |job: &Popped| !is_worker && now.mono.ms_since(job.received_at) >= MAX_ISOLATION_MS;
-        let find = |isolation| {
-            brokers.iter().find_map(|assign| {
-                let mut jobs = self.consumers.assigned.get(assign)?.popped.iter().enumerate();
-                let (at, job) = jobs.find(|(_, job)| job.isolation == isolation && job.outcome.is_none())?;
-                Some((*assign, at, is_overdue(job)))
-            })
-        };
-        let Some((assign, at, is_overdue)) = find(Isolation::Claimed).or_else(|| find(Isolation::Wanted)) else {
-            return false;
-        };
-        if is_overdue && running > 0 {
-            for broker in brokers {
-                let Some(assigned) = self.consumers.assigned.get_mut(broker) else { continue };
-                while let Some(at) =
-                    assigned.popped.iter().position(|job| job.isolation == Isolation::Wanted && job.outcome.is_none())
-                {
-                    assigned.waiting.push_back(Popped { isolation: Isolation::None, ..assigned.popped.remove(at) });
-                }
-            }
-            return false;
-        }
-        // A crash ends all workers of this client, so their suspects take turns.
-        let is_taken = self
-            .consumers
-            .assigned
-            .values()
-            .flat_map(|assigned| &assigned.popped)
-            .any(|job| job.isolation == Isolation::Claimed && job.outcome.is_none() && job.is_suspect());
-        let Some(job) = self.consumers.assigned.get_mut(&assign).and_then(|it| it.popped.get_mut(at)) else {
-            return false;
-        };
-        if job.isolation == Isolation::Wanted {
-            if running == 0 && (is_overdue || !(is_taken && job.is_suspect())) {
-                (job.isolation, job.must_renew) = (Isolation::Claimed, true);
-                self.send_renewals(now, assign);
-            }
-        } else if !(job.is_delivered || job.must_renew || job.is_busy) {
-            (job.is_delivered, job.received_at) = (true, now.mono);
-            let (queue, batch) = (job.message.queue().clone(), Vec::from([job.message.clone()]));
-            self.events.push_back(Event::Messages { consumer, queue, batch });
-        }
-        true
     }
 
     /// Delivers `count` waiting messages, oldest first.

@@ -13,7 +13,8 @@ use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::request::{Claim, QueueRef, Request};
 
-use super::process_queue::{Lock, ProcessQueue};
+use super::TopicSubscription;
+use super::process_queue::{ANY_QUEUE, Lock, ProcessQueue};
 use crate::connections::Urgency;
 use crate::message::MessageQueue;
 use crate::timers::Timer;
@@ -32,8 +33,9 @@ impl Client {
     /// Starts handing over a queue that a rebalance gave to another member. Returns `true` if the queue can be released
     /// now. Otherwise, [`Self::advance_revoke`] releases it later.
     pub(super) fn revoke(&mut self, now: Now, assign: AssignId) -> bool {
+        let is_switched = self.consumers.sub_at(assign).is_some_and(TopicSubscription::is_switched);
         let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return true };
-        if assigned.revoked_at.is_none() && !assigned.skips_commits {
+        if assigned.revoked_at.is_none() && (!assigned.skips_commits || is_switched) {
             assigned.revoked_at = Some(now.mono);
             let (group, queue) = (assigned.group, assigned.queue.clone());
             let unpolled = self.drop_events(group, &queue);
@@ -62,6 +64,11 @@ impl Client {
             let (group, queue) = (assigned.group, assigned.queue.clone());
             self.remove_queue(now, group, &queue);
             self.report_assignment(group, &queue.topic, true);
+            // A change between pulling and popping waits for this release.
+            let pops = self.consumers.groups.get(&group).is_some_and(|group| now.mono < group.pops_until);
+            if pops != (queue.id == ANY_QUEUE) {
+                self.rebalance_soon(now, group);
+            }
         }
     }
 
@@ -223,9 +230,16 @@ impl Client {
 
     /// Returns `true` if a revoked queue has no message in progress, or may wait no longer.
     fn can_release(&self, now: Now, assigned: &ProcessQueue) -> bool {
+        let is_settled = assigned.popped.is_empty() && assigned.acking.is_empty();
+        if let Some(at) = assigned.revoked_at.filter(|_| assigned.queue.id == ANY_QUEUE) {
+            let is_ordered =
+                self.consumers.sub(assigned.group, &assigned.queue.topic).is_some_and(|it| it.options.ordered);
+            return is_settled && assigned.in_flight.is_none()
+                || !is_ordered && now.mono.ms_since(at) >= HANDOVER_TIMEOUT_MS;
+        }
         // A broker that has left the route is usually restarting, and still hides its popped messages.
         if assigned.has_leases {
-            return assigned.popped.is_empty() && assigned.acking.is_empty();
+            return is_settled;
         }
         let may_wait = match assigned.lock {
             Some(lock) => lock != Lock::Wanted,

@@ -29,6 +29,7 @@ pub mod retry;
 pub mod running_info;
 pub mod start;
 pub mod subscribe;
+mod suspects;
 mod warnings;
 
 use alloc::sync::Arc;
@@ -36,9 +37,9 @@ use alloc::sync::Arc;
 use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::names::READER_GROUP;
-use skylark_core::wire::types::{ConsumerData, Subscription};
+use skylark_core::wire::types::{ConsumerData, ReadMode, Subscription};
 
-use super::config::{Handling, StartFrom, SubscribeOptions};
+use super::config::{Allocation, Handling, StartFrom, SubscribeOptions};
 use super::error::{ClientError, ErrorKind};
 use super::message::{MessageQueue, TAGS, parse_tags};
 use super::route_table::DEFAULT_TOPIC;
@@ -46,7 +47,7 @@ use super::timers::Timer;
 use super::{AssignId, Client, ConsumerId, GroupId};
 use crate::vec_map::{VecMap, VecSet};
 use lite_group::LiteSet;
-use process_queue::ProcessQueue;
+use process_queue::{ANY_QUEUE, ProcessQueue};
 use received::Received;
 
 /// Interval between route lookups for a subscribed topic that has no route, in ms. Apache's client waits for its
@@ -72,11 +73,15 @@ pub(super) struct TopicSubscription {
     /// Whether the application only waits for its handlers before it unsubscribes.
     is_closing: bool,
     handling: Handling,
+    /// Whether a worker takes `handling.retries` from its group's settings.
+    has_group_retries: bool,
+    /// The time by which the other members have found a topic that was missing, and have reported their filters.
+    starts_at: Instant,
     pace: dispatch::Pace,
     /// The number of offsets before the start of a new group.
     skipped: u64,
     /// A bit for each kind of warning that was given.
-    warned: u8,
+    warned: u16,
     /// The queues in the topic's first route after subscribing. A queue that appears later contains only messages newer
     /// than the subscription, or the history of a drained broker, so it is read from its start.
     pub(super) initial_queues: Option<VecSet<MessageQueue>>,
@@ -122,6 +127,8 @@ pub(super) struct Group {
     /// State of the rebalance rate limiter. Each rebalance advances this time by `REBALANCE_GAP_MS`. Rebalances are
     /// delayed while it is more than `REBALANCE_BURST` such intervals in the future.
     pub(super) rebalances_until: Instant,
+    /// The time until which the consumers pop instead of pull, because a broker has found that the members disagree.
+    pops_until: Instant,
 }
 
 #[derive(Debug, Default)]
@@ -151,6 +158,17 @@ impl Group {
     /// the consumer of its original topic, and to any consumer if it names no such topic.
     fn consumer_for(&self, sub: &TopicSubscription, message: &Received) -> Option<ConsumerId> {
         sub.consumer.or_else(|| self.subs.get(&message.topic)?.consumer.or_else(|| self.consumers().next()))
+    }
+
+    fn read_mode(&self) -> ReadMode {
+        let allocations = || self.subs.values().filter(|sub| sub.consumer.is_some()).map(|sub| sub.options.allocation);
+        if self.broadcast || allocations().any(|it| it == Allocation::Own) {
+            ReadMode::PullOnly
+        } else if allocations().all(|it| it == Allocation::Pop) {
+            ReadMode::Pop
+        } else {
+            ReadMode::Pull
+        }
     }
 
     fn consumers(&self) -> impl Iterator<Item = ConsumerId> {
@@ -247,6 +265,7 @@ impl Consumers {
             consume_type: "CONSUME_PASSIVELY".to_string(),
             message_model: if group.broadcast { "BROADCASTING" } else { "CLUSTERING" }.to_string(),
             from: from(group).to_string(),
+            read_mode: group.read_mode(),
             subscriptions: group.subs.iter().filter(|(_, sub)| sub.lite.is_none()).map(subscription).collect(),
         };
         self.groups.values().filter(|group| group.is_member()).map(data).collect()
@@ -300,13 +319,15 @@ impl Client {
         }
     }
 
-    /// Returns the consumer's assigned queues whose start offset is known, sorted.
+    /// Returns the consumer's assigned queues whose start offset is known, sorted. A consumer that pops only for the sake
+    /// of its group has none.
     pub fn assigned(&self, consumer: ConsumerId) -> impl Iterator<Item = &MessageQueue> {
         let subscription = self.consumers.find(consumer).and_then(|(group, topic)| self.consumers.sub(group, topic));
         let has_started =
             |assign: &AssignId| self.consumers.assigned.get(assign).is_some_and(ProcessQueue::has_started);
         subscription
             .into_iter()
+            .filter(|sub| !sub.is_switched())
             .flat_map(|sub| sub.assigned.iter())
             .filter(move |(_, assign)| has_started(assign))
             .map(|(queue, _)| queue)
@@ -343,6 +364,9 @@ impl Client {
         }
         for group in self.groups_of(topic) {
             self.report_consumer_error(group, topic, error);
+            if error.kind == ErrorKind::NoRoute {
+                self.announce_filter(now, group, topic);
+            }
             // A producer that starts at the same time may be about to create the topic.
             let is_overdue = |sub: &TopicSubscription| {
                 sub.assigned.is_empty() && now.wall.0 - sub.version >= MISSING_ROUTE_MS as i64 / 2
@@ -363,6 +387,20 @@ impl Client {
         if self.groups_of(topic).iter().any(|id| self.consumers.sub(*id, topic).is_some_and(|s| s.consumer.is_some())) {
             self.timers.set_sooner(now.mono.plus_ms(MISSING_ROUTE_MS), Timer::MissingRoutes);
         }
+    }
+
+    /// Keeps the first member that finds a missing topic from skipping the messages of the others. A member with a filter
+    /// joins its group on the brokers that a send can create the topic on. If there are none, it will start late.
+    fn announce_filter(&mut self, now: Now, id: GroupId, topic: &str) {
+        let Some(group) = self.consumers.groups.get_mut(&id).filter(|group| !group.broadcast) else { return };
+        let Some(sub) = group.subs.get_mut(topic).filter(|sub| !matches!(sub.options.tags.trim(), "" | "*")) else {
+            return;
+        };
+        let default = self.routes.topic(DEFAULT_TOPIC);
+        if default.has_response && default.read.is_empty() {
+            sub.starts_at = now.mono.plus_ms(2 * MISSING_ROUTE_MS + 1000);
+        }
+        self.refresh_route_throttled(now, DEFAULT_TOPIC);
     }
 
     /// Requests the route of each subscribed topic that has none yet, and schedules another lookup until all of them
@@ -473,6 +511,8 @@ impl TopicSubscription {
             paused: false,
             is_closing: false,
             handling: Handling::default(),
+            has_group_retries: false,
+            starts_at: Instant(0),
             pace: dispatch::Pace::default(),
             skipped: 0,
             warned: 0,
@@ -488,6 +528,11 @@ impl TopicSubscription {
 
     fn is_worker(&self) -> bool {
         self.handling.lease.is_some()
+    }
+
+    /// Returns whether the consumer pops instead of pulling, because the members of its group disagree.
+    fn is_switched(&self) -> bool {
+        self.options.allocation != Allocation::Pop && self.assigned.keys().any(|queue| queue.id == ANY_QUEUE)
     }
 
     /// Returns each assigned queue's share of `prefetch_bytes`. Equal shares keep a blocked queue from stalling others.

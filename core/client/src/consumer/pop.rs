@@ -47,7 +47,11 @@ impl Client {
         self.sync_lite(now, assign);
         let Some(assigned) = self.consumers.assigned.get(&assign) else { return };
         let is_first = !assigned.has_started();
-        if assigned.in_flight.is_some() || max == 0 && !is_first || self.timers.is_set(&Timer::Queue(assign)) {
+        if assigned.in_flight.is_some()
+            || assigned.revoked_at.is_some()
+            || max == 0 && !is_first
+            || self.timers.is_set(&Timer::Queue(assign))
+        {
             return;
         }
         // A broker that has crashed can deliver a held message again, so the renewal must first reveal the loss.
@@ -83,7 +87,7 @@ impl Client {
                 exact_end: from_end.then_some(true),
                 expression_type: Some(sub.options.expression_type()),
                 expression: Some(&sub.options.tags),
-                order: false,
+                order: sub.options.ordered,
                 attempt: None,
                 lease_ms: Some(sub.handling.lease.unwrap_or(0) as i64),
             })
@@ -168,12 +172,14 @@ impl Client {
         let skipped = response.field("skipped").and_then(|count| count.parse::<u64>().ok());
         let has_backlog = response.is_success() && response.field("restNum").is_some_and(|count| count != "0");
         let had_backlog = core::mem::replace(&mut assigned.has_backlog, has_backlog && assigned.lease.is_some());
-        assigned.has_leases = skipped.is_some();
+        let max_retries = response.field("maxRetries").and_then(|count| count.parse::<u64>().ok());
+        (assigned.has_leases, assigned.counts_starts) = (skipped.is_some(), max_retries.is_some());
         let is_first = assigned.window.replace(AckWindow::new(0)).is_none();
         if assigned.lease.is_some() && !assigned.has_leases {
             let text = "uses a broker without leases, where a job returns 60 s after its worker dies or blocks, and `retries` does not limit crashes; use a current Skylark broker";
             self.warn(group, &topic, Warning::NoLeases, text);
         }
+        self.check_group(group, &topic, max_retries.map(|count| count as u32), response.field("conflict").is_some());
         if let Some(sub) = self.consumers.sub_mut(group, &topic) {
             sub.skipped = sub.skipped.saturating_add(skipped.unwrap_or(0));
         }
@@ -199,7 +205,11 @@ impl Client {
         let Some(sub) = group.subs.get(&assigned.queue.topic) else { return Ok(()) };
         let (name, broker_queue) = (group.name.clone(), assigned.queue.clone());
         let retry_counts = response.field("orderCountInfo").unwrap_or_default();
-        let mut retry_counts = retry_counts.split(';').map(|count| count.rsplit(' ').next()?.parse().ok());
+        // An ordered response has one message of each queue, and lists the count of each queue after that of its message.
+        let mut retry_counts = retry_counts
+            .split(';')
+            .filter(|count| !count.contains('%'))
+            .map(|count| count.rsplit(' ').next()?.parse().ok());
         let invisible_ms = response.field("invisibleTime").and_then(|ms| ms.parse().ok());
         let held_ms = assigned.lease.filter(|_| assigned.has_leases).or(invisible_ms).unwrap_or(assigned.invisible_ms);
         let (is_lite, mut lite_queues) = (sub.lite.is_some(), Vec::new());
@@ -228,14 +238,12 @@ impl Client {
                 envelope.topic = broker_queue.topic.clone();
             }
             for mut message in decoded.into_messages() {
-                if is_lite {
+                if is_lite || sub.options.ordered {
                     message.reconsume_times = retry_counts.next().flatten().unwrap_or(0);
                 }
                 self.consumers.next_popped += 1;
-                let (size, is_isolated) = (
-                    message.size(),
-                    assigned.has_leases && sub.must_isolate(&message, self.consumers.by_id.len() == 1),
-                );
+                let (size, is_isolated) =
+                    (message.size(), assigned.has_leases && sub.is_suspect(&message, self.consumers.by_id.len() == 1));
                 let popped = Popped {
                     failure: alloc::string::String::new(),
                     serial: self.consumers.next_popped,

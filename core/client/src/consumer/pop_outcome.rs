@@ -125,7 +125,7 @@ impl Client {
         popped.outcome = Some(outcome);
         // A blocked event loop finishes its job before any timer reveals the loss.
         if popped.expires_at <= now.mono && !is_light(&queue.topic) {
-            self.events.push_back(Event::LeaseLost { consumer, queue: queue.clone(), offset });
+            self.events.push_back(Event::LeaseLost { consumer, queue: queue.clone(), offset, is_skipped: false });
             popped.expires_at = now.mono.plus_ms(RENEW_MS);
         }
         if let Some(sub) = self.consumers.groups.get_mut(&group).and_then(|at| at.subs.get_mut(&assigned.queue.topic)) {
@@ -151,7 +151,8 @@ impl Client {
         };
         all[index].is_busy = true;
         let popped = all[index].clone();
-        let limit = self.consumers.sub_at(assign).filter(|sub| sub.is_worker()).and_then(retry_limit);
+        let limit =
+            self.consumers.sub_at(assign).filter(|sub| sub.is_worker() || sub.is_switched()).and_then(retry_limit);
         if !self.send_pop_outcome(now, &group, &popped, (outcome, limit), Purpose::PopOutcome(assign, serial)) {
             self.on_pop_outcome(now, assign, serial, None);
         }
@@ -207,7 +208,7 @@ impl Client {
             {
                 (all[index].is_busy, all[index].must_renew, all[index].renewed_at) = (true, false, now.mono);
                 let (queue, lite) = locate(message.queue());
-                let alone = (popped.isolation == Isolation::Claimed).then_some(true);
+                let alone = (popped.isolation > Isolation::Wanted).then_some(popped.isolation == Isolation::Claimed);
                 let renewal = Pop::ChangeInvisible {
                     group: &group,
                     queue,
@@ -292,7 +293,12 @@ impl Client {
         let Some((_, all, index)) = self.find_popped(assign, serial) else { return };
         let popped = &mut all[index];
         popped.is_busy = false;
-        let is_claim = popped.isolation == Isolation::Claimed && !popped.is_delivered;
+        let is_claim = popped.isolation > Isolation::Wanted && !popped.is_delivered;
+        let is_yielding = popped.isolation == Isolation::Yielding;
+        // The response may belong to an earlier renewal.
+        if is_yielding && !(popped.must_renew && response.is_some()) {
+            popped.isolation = Isolation::Shared;
+        }
         match response {
             Some(response) if response.is_success() => {
                 popped.receipt = renewed_receipt(popped, response).into();
@@ -322,7 +328,7 @@ impl Client {
             }
         }
         self.apply_outcome(now, assign, serial);
-        if is_claim && response.is_some() {
+        if (is_claim || is_yielding) && response.is_some() {
             self.send_renewals(now, assign);
             self.pop(now, assign);
         }
@@ -336,6 +342,7 @@ impl Client {
                 consumer,
                 queue: job.message.queue().clone(),
                 offset: job.message.offset,
+                is_skipped: false,
             });
         }
     }

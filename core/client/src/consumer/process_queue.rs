@@ -110,6 +110,8 @@ pub(crate) struct ProcessQueue {
     pub(super) lease: Option<u64>,
     /// Whether the broker supports leases, isolation and large pops.
     pub(super) has_leases: bool,
+    /// Whether the broker counts a crash against a suspect that has started beside other jobs.
+    pub(super) counts_starts: bool,
     /// Whether a worker expects the next pop to return jobs at once.
     pub(super) has_backlog: bool,
     /// The number of messages that the last pop asked for, and its place among all pops.
@@ -176,6 +178,7 @@ impl ProcessQueue {
             acking: Vec::new(),
             lease: None,
             has_leases: false,
+            counts_starts: false,
             has_backlog: false,
             requested: 0,
             last_pop: 0,
@@ -306,12 +309,16 @@ pub(crate) struct Popped {
     pub(super) isolation: Isolation,
 }
 
-/// The progress of a message toward running alone.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The way in which a message runs if a crash may count against it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Isolation {
     None,
-    /// The message waits for the running ones.
+    /// The message waits for its turn.
     Wanted,
+    /// Renewals tell the broker that the message runs beside others.
+    Shared,
+    /// The message has run alone. The others wait until the broker has learned that they join it.
+    Yielding,
     /// Renewals tell the broker that the message runs alone.
     Claimed,
 }

@@ -10,6 +10,7 @@
 use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reply::MUST_POP;
 use skylark_core::wire::request::{PullMessage, Request, pull_flag};
 use skylark_core::wire::response::Response;
 
@@ -150,6 +151,11 @@ impl Client {
         let is_immediate = now.mono.ms_since(assigned.pulled_at) < MIN_LONG_POLL_MS;
         let needed_previous = assigned.needs_previous();
         let result = match response.code {
+            Code::PULL_RETRY_IMMEDIATELY if response.remark == MUST_POP => {
+                let group = assigned.group;
+                self.timers.set(now.mono.plus_ms(self.config.pull_error_delay), Timer::Queue(assign));
+                return self.switch_to_pop(now, group);
+            }
             Code::SUCCESS | Code::PULL_NOT_FOUND | Code::PULL_RETRY_IMMEDIATELY | Code::PULL_OFFSET_MOVED => {
                 match response.pull_receipt() {
                     Ok(result) => result,

@@ -2,6 +2,8 @@
 //!
 //! A member requests the group's member list from a broker when it joins, when the membership or a route changes, and
 //! every 20 s. All members compute the allocation from the same sorted lists, so they agree without coordination.
+//!
+//! Members with different filters or topics would skip each other's messages. A broker then tells them to pop instead.
 
 use alloc::sync::Arc;
 
@@ -33,6 +35,8 @@ const REBALANCE_BURST: u64 = 8;
 const HANDOVER_MS: u64 = 50;
 /// Delay before a failed rebalance is retried, in ms.
 const REBALANCE_RETRY_MS: u64 = 1_000;
+/// Time for which a member pops after a broker has last asked for that, in ms. It spans two regular rebalances.
+const POP_MS: u64 = 45_000;
 
 impl Client {
     /// Rebalances a consumer group after a change, subject to a rate limit. The first few changes are handled
@@ -68,6 +72,9 @@ impl Client {
             sub.member_query = MemberQuery::Stale;
             return;
         }
+        if now.mono < sub.starts_at {
+            return self.timers.set_sooner(sub.starts_at, Timer::Rebalance(id));
+        }
         if !is_member {
             let all = route.read.clone();
             return self.apply_allocation(now, id, topic, &all, 0);
@@ -88,13 +95,8 @@ impl Client {
             return;
         };
         if sub.options.reads_all_queues() {
-            let mut all = route.read.clone();
-            if sub.options.allocation == Allocation::Pop {
-                for queue in &mut all {
-                    queue.id = ANY_QUEUE;
-                }
-                all.dedup();
-            }
+            let all =
+                if sub.options.allocation == Allocation::Pop { any_queues(&route.read) } else { route.read.clone() };
             return self.apply_allocation(now, id, topic, &all, 0);
         }
         sub.member_query = MemberQuery::InFlight;
@@ -114,10 +116,13 @@ impl Client {
     }
 
     fn allocate_queues(&mut self, now: Now, id: GroupId, topic: &Arc<str>, response: &Response<'_>) {
-        let Some(group) = self.consumers.groups.get(&id) else { return };
+        let Some(group) = self.consumers.groups.get_mut(&id) else { return };
         let Some(sub) = group.subs.get(topic) else { return };
         let mut members = match ConsumerIds::decode(response.body) {
-            Ok(members) if response.is_success() => members.ids,
+            Ok(ConsumerIds { ids, must_pop }) if response.is_success() => {
+                group.pops_until = if must_pop == Some(true) { now.mono.plus_ms(POP_MS) } else { group.pops_until };
+                ids
+            }
             // The broker reports "no consumer for this group" as `SYSTEM_ERROR`. It has lost this client's
             // registration.
             _ if response.code == Code::SYSTEM_ERROR => Vec::new(),
@@ -141,6 +146,11 @@ impl Client {
             return;
         }
         let Some(route) = self.routes.topics.get(topic) else { return };
+        if now.mono < group.pops_until {
+            // The broker moves the waiting retries to the topics that pops read.
+            let allocation = if sub.consumer.is_some() { any_queues(&route.read) } else { Vec::new() };
+            return self.apply_allocation(now, id, topic, &allocation, 0);
+        }
         let handover = if members.len() > 1 { HANDOVER_MS } else { 0 };
         let (queues, client_id) = (&route.read, &self.config.client_id);
         let names: Vec<&str> = members.iter().map(String::as_str).collect();
@@ -168,6 +178,14 @@ impl Client {
             self.warn(id, topic, Warning::IdleMember, &text);
         }
         self.apply_allocation(now, id, topic, &allocation, handover);
+    }
+
+    /// Makes a group's consumers pop, after a broker has refused a pull.
+    pub(super) fn switch_to_pop(&mut self, now: Now, id: GroupId) {
+        let Some(group) = self.consumers.groups.get_mut(&id) else { return };
+        if core::mem::replace(&mut group.pops_until, now.mono.plus_ms(POP_MS)) <= now.mono {
+            self.rebalance_soon(now, id);
+        }
     }
 
     /// Sets a consumer's queues in response to [`Event::Allocate`]. Queues that are not in the topic's route are
@@ -219,16 +237,20 @@ impl Client {
         }
         self.clear_consumer_error(id, topic);
         let Some(sub) = self.consumers.sub_mut(id, topic) else { return };
-        let new: Vec<MessageQueue> =
-            allocation.iter().filter(|queue| !sub.assigned.contains_key(queue)).cloned().collect();
+        // An ack does not say whether its message was pulled or popped, so one kind of queue must be released first.
+        let is_new = |queue: &&MessageQueue| {
+            !sub.assigned.contains_key(queue)
+                && sub.assigned.keys().next().is_none_or(|old| (old.id == ANY_QUEUE) == (queue.id == ANY_QUEUE))
+        };
+        let new: Vec<MessageQueue> = allocation.iter().filter(is_new).cloned().collect();
         sub.unreported |= !new.is_empty();
         for queue in new {
             self.consumers.next_assign += 1;
             let assign = AssignId(self.consumers.next_assign);
             let Some(sub) = self.consumers.sub_mut(id, topic) else { return };
-            let (skips_commits, ordered) = (sub.options.reads_all_queues(), sub.options.ordered);
-            let is_same =
-                |other: &MessageQueue| *other == queue || queue.id == ANY_QUEUE && other.broker == queue.broker;
+            let pops = queue.id == ANY_QUEUE;
+            let (skips_commits, ordered) = (pops || sub.options.reads_all_queues(), sub.options.ordered && !pops);
+            let is_same = |other: &MessageQueue| *other == queue || pops && other.broker == queue.broker;
             let existed = sub.initial_queues.as_ref().is_none_or(|initial| initial.iter().any(is_same));
             sub.assigned.insert(queue.clone(), assign);
             let mut assigned = ProcessQueue::new(id, queue, existed, skips_commits, ordered);
@@ -253,7 +275,8 @@ impl Client {
         let Some(sub) = self.consumers.sub(id, topic) else { return };
         let Some(consumer) = sub.consumer.filter(|_| sub.unreported) else { return };
         let queues: Vec<MessageQueue> = self.assigned(consumer).cloned().collect();
-        let all_started = queues.len() == sub.assigned.len();
+        let all_started =
+            sub.assigned.values().all(|it| self.consumers.assigned.get(it).is_some_and(ProcessQueue::has_started));
         if all_started || force {
             self.events.push_back(Event::Assigned { consumer, queues });
         }
@@ -264,4 +287,12 @@ impl Client {
             self.check_assignment(id, topic);
         }
     }
+}
+
+/// Returns one queue with the ID [`ANY_QUEUE`] for each broker of a sorted list.
+fn any_queues(queues: &[MessageQueue]) -> Vec<MessageQueue> {
+    let mut all: Vec<MessageQueue> =
+        queues.iter().map(|queue| MessageQueue { id: ANY_QUEUE, ..queue.clone() }).collect();
+    all.dedup();
+    all
 }

@@ -61,8 +61,9 @@ impl Client {
         policy: RetryPolicy,
         error: (Cause, &str),
     ) {
-        let (is_worker, is_ordered) =
-            self.consumers.sub_of(consumer).map_or((false, false), |sub| (sub.is_worker(), sub.options.ordered));
+        let Some(sub) = self.consumers.sub_of(consumer) else { return };
+        let (is_worker, is_ordered) = (sub.is_worker(), sub.options.ordered);
+        let policy = RetryPolicy { retries: policy.retries.or(sub.handling.retries.filter(|_| is_worker)), ..policy };
         if let Some(delay) = policy.delay.filter(|_| !is_worker && !is_ordered) {
             self.check_delay(consumer, delay, policy.delay_ms(1), "use a worker, whose delays are exact");
         }
@@ -73,7 +74,9 @@ impl Client {
                 popped.failure = report(&popped.message, error);
                 let excused = if is_worker { popped.message.interruptions() } else { 0 };
                 let times = popped.message.reconsume_times.saturating_sub(excused);
-                if times >= policy.retries() {
+                if is_ordered {
+                    policy.ordered_delay_ms(times).map_or(PopOutcome::DeadLetter, PopOutcome::Retry)
+                } else if times >= policy.retries() {
                     PopOutcome::DeadLetter
                 } else {
                     let exact = policy.delay.filter(|_| is_worker).map(|ms| ms.min(1 << 53));

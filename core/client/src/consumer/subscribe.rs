@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::light::LiteTopic;
-use skylark_core::wire::names::READER_GROUP;
+use skylark_core::wire::names::{READER_GROUP, is_default_group};
 
 use super::lite_group::{LiteSet, normalize};
 use super::process_queue::MAX_RECONSUME;
@@ -21,8 +21,7 @@ impl Client {
     /// Subscribes to a topic as a member of a consumer group. Messages arrive as
     /// [`Event::Messages`](crate::Event::Messages).
     ///
-    /// All consumers of one group on one client count as one member. Every member of a group must subscribe to the same
-    /// topics with the same tags. If the topic does not exist yet, the consumer waits for it.
+    /// All consumers of one group on one client count as one member. If the topic does not exist yet, the consumer waits for it.
     ///
     /// A broadcast consumer can use [`READER_GROUP`]. It then joins no group, and sends no heartbeats.
     ///
@@ -67,6 +66,7 @@ impl Client {
         mut handling: Handling,
     ) -> Result<ConsumerId, ClientError> {
         self.check_open()?;
+        let has_group_retries = handling.retries.is_none();
         if let Some(lease) = handling.lease {
             if !(1_000..=86_400_000).contains(&lease) || !(1..=10_000).contains(&handling.concurrency) {
                 return Err(ClientError::usage(
@@ -80,8 +80,11 @@ impl Client {
         let start_offset = if let Source::Lite { offset, .. } = source { offset } else { None };
         let is_member = group != READER_GROUP && !matches!(source, Source::Lite { .. } | Source::LiteTail { .. });
         let group = if is_member { group } else { READER_GROUP };
-        check_group(group)?;
         check_topic(topic)?;
+        if is_default_group(group, topic) && check_group(group).is_err() {
+            return Err(ClientError::usage("the topic's name is too long for a default group; name a group"));
+        }
+        check_group(group)?;
         let (mut topic, mut lite) = (Arc::<str>::from(topic), None);
         match source {
             Source::Topic => {}
@@ -118,7 +121,14 @@ impl Client {
             let broadcast = options.broadcast;
             self.consumers.groups.insert(
                 id,
-                Group { name, broadcast, subs: VecMap::new(), min_version: 0, rebalances_until: Instant(0) },
+                Group {
+                    name,
+                    broadcast,
+                    subs: VecMap::new(),
+                    min_version: 0,
+                    rebalances_until: Instant(0),
+                    pops_until: Instant(0),
+                },
             );
             id
         });
@@ -127,7 +137,7 @@ impl Client {
         let Some(entry) = self.consumers.groups.get_mut(&id) else { return Ok(consumer) };
         if entry.subs.contains_key(&topic) {
             return Err(ClientError::usage(format!(
-                "this client already consumes topic '{topic}' in group '{group}'; use that consumer or another group"
+                "this client already consumes topic '{topic}' in group '{group}'; use that consumer, another group or another client"
             )));
         }
         if entry.broadcast != options.broadcast {
@@ -152,6 +162,7 @@ impl Client {
             start_offset,
             tail,
             handling,
+            has_group_retries,
             ..TopicSubscription::new(Some(consumer), options, version)
         };
         entry.subs.insert(topic.clone(), sub);

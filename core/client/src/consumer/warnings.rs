@@ -1,6 +1,7 @@
 //! Tells the application, once per consumer and kind, about settings that take effect other than as written.
 
 use super::pop::MAX_UNACKED;
+use super::process_queue::MAX_RECONSUME;
 use crate::{Allocation, Client, ConsumerId, Event, GroupId};
 use skylark_core::prelude::*;
 
@@ -13,6 +14,9 @@ pub(super) enum Warning {
     ShortenedDelay,
     NoLeases,
     Refused,
+    Conflict,
+    GroupRetries,
+    Suspects,
 }
 
 impl Client {
@@ -28,7 +32,9 @@ impl Client {
 
     /// Checks a consumer whose queues have all started.
     pub(super) fn check_assignment(&mut self, id: GroupId, topic: &str) {
-        let Some(sub) = self.consumers.sub(id, topic).filter(|sub| !sub.is_worker() && sub.lite.is_none()) else {
+        let Some(sub) =
+            self.consumers.sub(id, topic).filter(|sub| !sub.is_worker() && sub.lite.is_none() && !sub.is_switched())
+        else {
             return;
         };
         let (options, skipped, concurrency) = (&sub.options, sub.skipped, sub.handling.concurrency);
@@ -47,6 +53,29 @@ impl Client {
         if (1..concurrency).contains(&limit) {
             let text = format!("has a concurrency of {concurrency}, but can process only {limit} at a time; {remedy}");
             self.warn(id, topic, Warning::CappedConcurrency, &text);
+        }
+    }
+
+    /// Applies what a broker's pop response says about the group.
+    pub(super) fn check_group(&mut self, id: GroupId, topic: &str, max_retries: Option<u32>, has_conflict: bool) {
+        if has_conflict {
+            let text = "can miss messages, because a member of the group has other topics or filters and cannot pop; give them the same ones";
+            let events = self.events.len();
+            self.warn(id, topic, Warning::Conflict, text);
+            // The npm package compares the members after each assignment.
+            if let Some(sub) = self.consumers.sub_mut(id, topic).filter(|_| self.events.len() > events) {
+                sub.unreported = true;
+                self.report_assignment(id, topic, false);
+            }
+        }
+        let Some((sub, max)) = self.consumers.sub_mut(id, topic).filter(|sub| sub.is_worker()).zip(max_retries) else {
+            return;
+        };
+        if sub.has_group_retries {
+            sub.handling.retries = Some(max);
+        } else if sub.handling.retries != Some(max) && max != MAX_RECONSUME as u32 {
+            let text = format!("overrides the group's {max} retries; omit `retries` to use the group's");
+            self.warn(id, topic, Warning::GroupRetries, &text);
         }
     }
 

@@ -618,6 +618,7 @@ impl Client {
             batch: send.batch,
             attempt: send.attempt(),
             after: send.is_chained().then_some(&send.after),
+            is_any_queue: send.fixed_queue.is_none() && send.hash.is_none() && send.lite.is_none(),
             body: &send.body,
         };
         let request = if send.is_reply { Request::SendReply(request) } else { Request::Send(request) };

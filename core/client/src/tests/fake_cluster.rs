@@ -183,7 +183,7 @@ impl Cluster {
             Request::ConsumerList { group } => {
                 let is_listed = |id: &&String| *id == "me" || !self.undiscovered.contains(address);
                 let ids = self.members.get(*group).into_iter().flatten().filter(is_listed).cloned().collect();
-                Reply::Body(ConsumerIds { ids }.encode())
+                Reply::Body(ConsumerIds { ids, must_pop: None }.encode())
             }
             Request::Send(send) => {
                 self.next_send_at = now.plus_ms(self.send_interval_ms);

@@ -140,6 +140,7 @@ fn to_send(draft: &Draft, write_queues: u32) -> SendMessage<'_> {
         batch: false,
         attempt: None,
         after: None,
+        is_any_queue: false,
         body: &draft.body,
     }
 }

@@ -35,9 +35,26 @@ objects! {
         recent_failures: u64 = "recentFailures",
         /// The number of failed messages that wait for their next attempt.
         retrying: Option<u64> = "retrying",
+        /// The unordered queue with the oldest message that was pulled and is not committed, with the time for which the
+        /// queue has stood at that message in ms.
+        stalled: Option<QueueHead> = "stalled",
+        topics: Vec<TopicActivity> = "topics",
         unused_topics: Vec<String> = "unusedTopics",
         /// The age of the oldest message that is neither committed nor popped.
         waiting_ms: Option<u64> = "waitingMs",
+    }
+
+    /// A group's subscription to one topic on one broker.
+    TopicActivity {
+        /// The highest number of times that one message has failed, among the failures of the last ten minutes.
+        attempts: u64 = "attempts",
+        /// Whether the broker lacks the topic.
+        is_missing: bool = "missing",
+        recent_deliveries: u64 = "recentDeliveries",
+        recent_failures: u64 = "recentFailures",
+        topic: String = "topic",
+        /// The number of waiting messages that the filters of all connected consumers have rejected.
+        unmatched: u64 = "unmatched",
     }
 
     /// A group's first uncommitted message in a queue.
@@ -66,6 +83,8 @@ objects! {
         /// The time of the next attempt or of the delivery, in Unix ms.
         due_at: Option<i64> = "dueAt",
         error: Option<String> = "error",
+        /// The number of later messages that the consumer can receive again if this one is skipped.
+        repeats: Option<u64> = "repeats",
         state: MessageState = "state",
     }
 
@@ -76,6 +95,8 @@ objects! {
         /// By queue ID, the offset from which `filter` has applied. The default is 0.
         filter_from: Vec<i64> = "filterFrom",
         group: String = "group",
+        /// The filters of the members while they differ, each as `TAG:` or `SQL92:` and the expression.
+        shared: Option<Vec<String>> = "shared",
         is_sql: bool = "sql",
         /// By queue ID, an offset below which the group has read nothing, or -1 while a consumer chooses it.
         starts: Vec<i64> = "starts",
@@ -103,6 +124,18 @@ crate::named_enum! {
 }
 
 named_value!(MessageState);
+
+/// The time at one message after which an unordered queue counts as blocked, in ms. Its consumer commits every 5 s, and can
+/// process other messages meanwhile.
+const STALLED_MS: u64 = 60_000;
+
+impl GroupActivity {
+    /// Returns the ordered or unordered queue that has stood at one message for the longest time.
+    pub fn blocked_queue(&self) -> Option<&QueueHead> {
+        let stalled = self.stalled.iter().filter(|queue| queue.value >= STALLED_MS);
+        stalled.chain(&self.blocked).max_by_key(|queue| queue.value)
+    }
+}
 
 impl Inspection {
     /// Returns the state of the message at `offset` if only the group's committed and fetched offsets are known.

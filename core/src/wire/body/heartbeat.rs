@@ -3,12 +3,12 @@
 //! The decoder ignores `codeSet`, because Go and Java hash tags differently. The broker computes the codes from
 //! `tagsSet`.
 
-use super::object::{Value, members, read_object};
+use super::object::{Value, members, named_value, read_object};
 use super::try_push;
 use crate::prelude::*;
 use crate::wire::WireError;
 use crate::wire::json::{self, Object, Reader};
-use crate::wire::types::{ConsumerData, Heartbeat, Subscription};
+use crate::wire::types::{ConsumerData, Heartbeat, ReadMode, Subscription};
 
 /// Encodes a heartbeat body.
 pub fn encode(heartbeat: &Heartbeat) -> Vec<u8> {
@@ -37,6 +37,8 @@ members!(Heartbeat, Self::default(), {
     without_sub = "withoutSub",
 });
 
+named_value!(ReadMode);
+
 impl Value for ConsumerData {
     fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {
         read_object!(r, Self::default(), {
@@ -44,6 +46,7 @@ impl Value for ConsumerData {
             consume_type = "consumeType" [read = read_consume_type],
             group = "groupName",
             message_model = "messageModel" [read = read_message_model],
+            read_mode = "readMode",
             subscriptions = "subscriptionDataSet",
         })
     }
@@ -54,6 +57,9 @@ impl Value for ConsumerData {
             o.str("consumeType", &self.consume_type);
             o.str("groupName", &self.group);
             o.str("messageModel", &self.message_model);
+            if self.read_mode != ReadMode::Unknown {
+                o.put("readMode", &self.read_mode);
+            }
             o.put("subscriptionDataSet", &self.subscriptions);
             o.bool("unitMode", false);
         });

@@ -58,6 +58,8 @@ crate::named_enum! {
         Retired = "retired",
         /// A master started on a store that lacks a part of the log that its name had served.
         Store = "store",
+        /// No consumer whose filter had matched the messages returned in time.
+        Unmatched = "unmatched",
     }
 }
 
@@ -95,6 +97,10 @@ impl Loss {
             Some(LossCause::Store) => (
                 "it started on an empty, older or different store",
                 "if its data directory is wrong or not mounted, restart it with the right one, or promote an intact slave",
+            ),
+            Some(LossCause::Unmatched) => (
+                "no consumer with a matching filter returned within ten minutes",
+                "unless you have changed the filter on purpose, start that consumer and reset the group's offsets",
             ),
             None => (&self.cause, "read the broker's log"),
         }

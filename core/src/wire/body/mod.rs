@@ -94,6 +94,8 @@ objects! {
     ConsumerIds {
         /// Client ids.
         ids: Vec<String> = "consumerIdList",
+        /// Whether the requesting member must pop instead of pull. A Skylark extension.
+        must_pop: Option<bool> = "mustPop",
     }
 }
 

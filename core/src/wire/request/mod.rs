@@ -66,6 +66,8 @@ pub struct SendMessage<'a> {
     /// Set for a send whose order matters: the message ID of the unacknowledged send that must be stored first, or else empty. The
     /// header field `y` has it after a `+`.
     pub after: Option<&'a str>,
+    /// Whether the application has left the choice of the queue to its client: the header field `x`.
+    pub is_any_queue: bool,
     /// The message body or the encoded batch.
     pub body: &'a [u8],
 }

@@ -100,6 +100,7 @@ impl Node {
             batch: false,
             attempt: None,
             after: None,
+            is_any_queue: false,
             body,
         };
         assert_eq!(self.request(&Request::Send(send)).map(|(code, _)| code), Some(Code::SUCCESS));

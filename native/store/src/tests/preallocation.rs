@@ -277,6 +277,7 @@ impl Harness {
             batch: false,
             attempt: None,
             after: None,
+            is_any_queue: false,
             body: &body,
         }))
     }

@@ -9,6 +9,7 @@ mod history;
 mod lanes;
 mod lite_clients;
 mod lite_groups;
+mod mixed_groups;
 mod operations;
 mod raft;
 mod raft_deferred;

@@ -224,9 +224,47 @@ fn only_jobs_that_kill_their_consumer_become_dead_letters() {
             assert!(text(&letter).starts_with("crash"));
             assert_eq!(letter.property("DLQ_CAUSE"), Some(if is_worker { "disconnected" } else { "expired" }));
             let starts = fixture.starts[&text(&letter)].len() as u32;
-            assert!((retries.saturating_sub(1)..=retries.max(1) + 1).contains(&starts), "{starts} starts");
+            // Eight suspects are halved three times before one runs alone.
+            let most = retries.max(if is_worker { 4 } else { 1 }) + 1;
+            assert!((retries.saturating_sub(1)..=most).contains(&starts), "{starts} starts");
         }
     }
+}
+
+#[test]
+fn each_crash_halves_the_suspects_while_new_jobs_go_on() {
+    for retries in [0, 3] {
+        let mut fixture = Fixture::new();
+        fixture.send("old", 20, 900_000);
+        for suspects in [20, 20, 10] {
+            let (client, _) = fixture.worker(20, retries);
+            fixture.run(10_000);
+            assert_eq!(fixture.running.len(), suspects, "retries {retries}");
+            let done = fixture.done.len();
+            fixture.send(&format!("new{suspects}-"), usize::from(fixture.running.len() < 20), 0);
+            fixture.run(1000);
+            assert_eq!(fixture.done.len() - done, usize::from(suspects < 20));
+            assert!(fixture.warnings().len() <= 1);
+            fixture.kill(client);
+            fixture.run(10_000);
+        }
+        assert!(fixture.read("%DLQ%G").is_empty());
+    }
+}
+
+#[test]
+fn lone_suspect_lets_a_new_job_start_and_is_not_blamed_for_it() {
+    let mut fixture = Fixture::new();
+    fixture.send("long", 1, 900_000);
+    let (first, _) = fixture.worker(4, 0);
+    fixture.run(1000);
+    fixture.kill(first);
+    fixture.worker(4, 0);
+    fixture.run(10_000);
+    assert_eq!(fixture.warnings().len(), 1);
+    fixture.send("crash", 1, 0);
+    fixture.run(10_000);
+    assert_eq!((fixture.starts["crash0 0"].len(), fixture.read("%DLQ%G").len()), (1, 0));
 }
 
 #[test]

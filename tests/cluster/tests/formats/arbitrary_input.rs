@@ -170,6 +170,7 @@ proptest! {
             group: &group, topic: &topic, default_topic: "TBW102", default_topic_queues, queue_id, sys_flag, born_at: Unix(born),
             flag, properties: &properties, reconsume_times, max_reconsume_times: max, batch, body: &body,
             attempt: [None, Some(Attempt::First), Some(Attempt::Repeated)][body.len() % 3], after: batch.then_some(&*topic),
+            is_any_queue: binary,
         };
         let write = |request: &Request<'_>| {
             let mut out = Vec::new();
@@ -242,6 +243,7 @@ proptest! {
         let consumer = ConsumerData {
             group: group.clone(), consume_type: "CONSUME_PASSIVELY".into(), message_model: "CLUSTERING".into(),
             from: "CONSUME_FROM_LAST_OFFSET".into(), subscriptions: vec![subscription],
+            read_mode: skylark_core::wire::types::ReadMode::Unknown,
         };
         let heartbeat = Heartbeat { client_id, producers: vec![group], consumers: vec![consumer], fingerprint, without_sub, language: String::new(), version: 0 };
         prop_assert_eq!(heartbeat::decode(&heartbeat::encode(&heartbeat)), Ok(heartbeat));

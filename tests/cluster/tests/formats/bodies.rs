@@ -82,6 +82,7 @@ fn heartbeat_matches_java_encoding() {
             consume_type: "CONSUME_PASSIVELY".into(),
             message_model: "CLUSTERING".into(),
             from: "CONSUME_FROM_LAST_OFFSET".into(),
+            read_mode: skylark_core::wire::types::ReadMode::Unknown,
             subscriptions: vec![Subscription {
                 topic: "T".into(),
                 expression: "TagA".into(),
@@ -193,7 +194,7 @@ fn small_bodies_round_trip() {
     let list = TopicList { topics: vec!["T".into(), "%RETRY%G".into()] };
     assert_eq!(list.encode(), br#"{"topicList":["T","%RETRY%G"]}"#);
     assert_eq!(TopicList::decode(&list.encode()), Ok(list));
-    let ids = ConsumerIds { ids: vec!["c1".into()] };
+    let ids = ConsumerIds { ids: vec!["c1".into()], must_pop: None };
     assert_eq!(ids.encode(), br#"{"consumerIdList":["c1"]}"#);
     assert_eq!(ConsumerIds::decode(&ids.encode()), Ok(ids));
     let table =

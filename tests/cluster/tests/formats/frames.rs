@@ -200,6 +200,7 @@ fn every_request_round_trips() {
         batch: false,
         attempt: None,
         after: None,
+        is_any_queue: false,
         body: b"\x00body\xFF",
     };
     round_trip(&Request::Send(send));

@@ -108,6 +108,7 @@ impl World {
                 batch: style == Style::Batch,
                 attempt: None,
                 after: None,
+                is_any_queue: false,
                 body: &body,
             };
             if style != Style::Delayed {

@@ -136,6 +136,7 @@ impl LightClient {
             batch: flags.is_batch(),
             attempt: None,
             after: None,
+            is_any_queue: false,
             body: &[],
         };
         if flags.is_batch() {

@@ -1,10 +1,10 @@
 //! Checks consumer offsets (DEL-4): commits, query responses, and the offsets that a restart may restore.
 
 use skylark_core::ids::Call;
-use skylark_core::wire::request::{Request, pull_flag};
+use skylark_core::wire::request::{PullMessage, Request, pull_flag};
 
 use super::{CheckResult, OffsetRequest, Oracle, QueuePosition};
-use crate::workload::{group_name, topic_name};
+use crate::workload::{DEFAULT_GROUP, group_name, topic_name};
 
 /// Maximum time between retention's choice of the affected groups and the deletion, in microseconds.
 const RETENTION_RUN_US: u64 = 15_000_000;
@@ -30,6 +30,15 @@ impl Oracle {
             Some(QueuePosition { broker: 0, topic, queue, offset: 0 })
         };
         match request {
+            // Pops move the offsets of a mixed group too, so its commits do not determine them.
+            Request::QueryOffset { group, .. }
+            | Request::ClaimQueue { group, .. }
+            | Request::UpdateOffset { group, .. }
+            | Request::Pull(PullMessage { group, .. })
+                if self.is_mixed && *group == group_name(DEFAULT_GROUP) =>
+            {
+                None
+            }
             Request::QueryOffset { group, queue, .. } | Request::ClaimQueue { group, queue, .. } => {
                 Some(OffsetRequest::Query((*group).into(), queue_pos(queue.topic, queue.queue_id)?, 0))
             }

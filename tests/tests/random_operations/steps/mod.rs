@@ -68,7 +68,9 @@ impl Trial {
         }
         if self.features.users {
             self.run(&format!("user create {USER} --password {SECRET}"));
-            self.run(&format!("user grant {USER} --topic 'shop-*' --group 'shop-*' --actions pub,sub"));
+            self.run(&format!(
+                "user grant {USER} --topic 'shop-*' --group 'shop-*' --group skylark-jobs-shop-jobs --actions pub,sub"
+            ));
             self.run("user create alice --password first");
             self.model.record(&[(Fact::Password("alice"), "first")], true);
             self.model.record(&settings::no_permissions("alice"), true);

@@ -55,7 +55,7 @@ async function send(
   body: string | BufferSource | Blob,
   options: SendOptions,
 ): Promise<SendResult> {
-  checkOptions(options, "sub, tag, keys, orderKey, delayMs, properties, dedupKey, signal");
+  checkOptions(options, "sub, tag, keys, orderKey, delayMs, priority, properties, dedupKey, signal");
   if (!(typeof body === "string" || body instanceof Blob || body?.byteLength >= 0)) {
     throw new TypeError("the body must be a string, bytes or a Blob; use JSON.stringify for other values");
   }

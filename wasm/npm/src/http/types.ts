@@ -39,6 +39,8 @@ export interface SendOptions extends TopicOptions {
   orderKey?: string;
   /** Delivers the message after this many milliseconds. */
   delayMs?: number;
+  /** The level in a priority topic. Default: 0. */
+  priority?: number;
   /** User properties. */
   properties?: Readonly<Record<string, string>>;
   /** The broker stores one message per key within `dedupWindowMs`. Default: a random key, which covers this call. */

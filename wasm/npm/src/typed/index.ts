@@ -60,7 +60,7 @@ export function defineTopic<Input, Output>(name: string, schema: Schema<Input, O
       validateMessages(consumer, check);
       return consumer;
     },
-    worker(client: Client, handler: (job: Delivery) => unknown, given: JobWorkerOptions & ValidationOptions) {
+    worker(client: Client, handler: (job: Delivery) => unknown, given?: JobWorkerOptions & ValidationOptions) {
       const { invalid = logInvalid, ...options } = given ?? {};
       return client.worker(name, onlyValid(checker(parse, invalid), handler), options);
     },

@@ -48,7 +48,7 @@ export interface TypedTopic<Input, Output = Input> {
   worker(
     client: Client,
     handler: (job: TypedDelivery<Output>) => unknown,
-    options: JobWorkerOptions & ValidationOptions,
+    options?: JobWorkerOptions & ValidationOptions,
   ): JobWorker;
   /** Joins a lite group. An invalid message becomes a dead letter without retries. */
   consumer(

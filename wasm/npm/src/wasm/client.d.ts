@@ -65,7 +65,7 @@ export interface Host {
   /** An exclusive lite group gave a lite topic to another member. */
   liteRevoked(consumer: number, name: string): void;
   /** A consumer no longer holds this popped message. */
-  leaseLost(consumer: number, queue: number, offset: number): void;
+  leaseLost(consumer: number, queue: number, offset: number, isSkipped: boolean): void;
   /** A setting takes effect other than as written. */
   warn(text: string): void;
   /** A consumer has left its group. */

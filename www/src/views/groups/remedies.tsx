@@ -35,6 +35,12 @@ export function SkipMessage(props: {
     ({ operator }, _, signal) => operator.getMessage({ queue, offset }, { signal }),
     REREAD_MS,
   );
+  const next = poll(
+    session,
+    () => group,
+    ({ operator }, _, signal) => operator.nextPosition(group, queue, { signal }),
+    REREAD_MS,
+  );
   const skip = async (): Promise<void> => {
     await (await session.commands()).operator.skipMessage(group, { queue, offset }).finally(monitor.refresh);
     toast(s().skipped);
@@ -57,6 +63,7 @@ export function SkipMessage(props: {
       onClose={props.onClose}
     >
       <p data-testid="consequence">{s().skipText(positionId({ queue, offset }), group)}</p>
+      <Show when={next.value()?.repeats}>{(count) => <p data-testid="repeats">{s().skipRepeats(count())}</p>}</Show>
       <ErrorNotice error={message.error()} />
       <Show when={message.value()}>
         {(found) => (

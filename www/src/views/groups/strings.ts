@@ -67,6 +67,8 @@ const en = {
   skipTitle: "Skip 1 message?",
   skipText: (position: string, name: string): string =>
     `The message at ${position} becomes a dead letter of ${name}, and later messages overtake it. You can resend it.`,
+  skipRepeats: (count: number): string =>
+    `The consumer cannot drop a single message, so it receives up to ${plural(count, "later message")} again.`,
   skipped: "Moved the message to the dead letters.",
   removeOffsets: "Remove offsets",
   remove: "Remove",
@@ -290,6 +292,7 @@ const zh: typeof en = {
   skip: "跳过",
   skipTitle: "跳过 1 条消息？",
   skipText: (position, name) => `${position} 处的消息将进入 ${name} 的死信队列，后续消息会先被消费。之后可以重发。`,
+  skipRepeats: (count) => `该 Consumer 无法只丢弃一条消息，因此最多会重复收到后续的 ${n(count)} 条消息。`,
   skipped: "已将该消息移入死信队列。",
   removeOffsets: "移除位点",
   remove: "移除",

@@ -60,6 +60,10 @@ function describeGroupIssue(
     }
     case "group-conflict":
       return { text: [group?.conflict ?? null], to: groupRoute(name, "consumers") };
+    case "group-topic-missing":
+    case "group-unmatched":
+    case "group-retrying":
+      return { to };
     case "dead-letters":
       return {
         title: words.deadLetters(name, group?.deadLetters || count),

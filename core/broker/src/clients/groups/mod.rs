@@ -1,7 +1,7 @@
 //! Tracks connected producers and consumers by group, based on their heartbeats.
 //!
 //! A member is removed when its connection closes, when it unregisters, or after 120 s without a heartbeat. A group's
-//! consumers are notified only when the membership or the set of topics changes. Clients raise their subscription
+//! consumers are notified only when the membership or a subscription changes. Clients raise their subscription
 //! version after each rebalance, so notifying on a version change would loop forever.
 //!
 //! Any user can join any producer group, so code that pushes data to a producer must check that producer's permissions.
@@ -10,6 +10,7 @@
 mod conflict;
 mod memory_budget;
 mod producer_clients;
+mod profile;
 #[cfg(test)]
 mod tests;
 
@@ -17,8 +18,10 @@ use alloc::sync::Arc;
 use core::ops::Deref;
 
 use conflict::SubscriptionConflict;
-use memory_budget::{MemoryBudget, MemoryDelta, member_size, subscription_size};
+use memory_budget::{MemoryBudget, MemoryDelta, member_size};
 use producer_clients::ProducerClients;
+use profile::MAX_PROFILES;
+pub use profile::Profile;
 
 use super::filter::Filter;
 use skylark_core::auth::Principal;
@@ -27,8 +30,9 @@ use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::prelude::*;
 use skylark_core::sorted::sort;
 use skylark_core::time::Instant;
+use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;
-use skylark_core::wire::types::{ConsumerData, Heartbeat, Subscription};
+use skylark_core::wire::types::{Heartbeat, Subscription};
 
 /// Time without a heartbeat after which a member is removed, in milliseconds. Java: `CHANNEL_EXPIRED_TIMEOUT`.
 const EXPIRY_MS: u64 = 120_000;
@@ -40,6 +44,8 @@ pub const BROADCASTING: &str = "BROADCASTING";
 pub struct Member {
     info: Arc<ClientInfo>,
     last_seen: Instant,
+    /// The ID of a consumer's [`Profile`], or 0 if its subscriptions are unknown.
+    profile: u64,
 }
 
 /// The identity that a client reports in its heartbeat.
@@ -67,28 +73,22 @@ impl Member {
     }
 }
 
-/// A consumer group's subscription to one topic, with its compiled filter.
-#[derive(Clone, Debug)]
-struct GroupSubscription {
-    data: Subscription,
-    /// The connection whose heartbeat set this subscription.
-    source: ConnId,
-    /// `None` if the filter failed to compile when the heartbeat arrived.
-    filter: Option<Filter>,
-}
-
 /// A consumer group with connected members.
 #[derive(Clone, Debug, Default)]
 pub struct ConsumerGroup {
     members: OrdMap<ConnId, Member>,
-    subscriptions: OrdMap<String, Box<GroupSubscription>>,
+    profiles: OrdMap<u64, Profile>,
     broadcasting: bool,
     consume_type: String,
     consume_from: String,
     /// The fingerprint (a client-computed hash of the subscriptions) of the last heartbeat that listed subscriptions.
-    /// Zero if there was no such heartbeat, or if it used the V1 format, which has no fingerprint.
-    fingerprint: i32,
-    /// Set while two members have different subscriptions.
+    /// Zero if there was no such heartbeat, or if it used the V1 format, which has no fingerprint. The ID of that
+    /// heartbeat's profile follows.
+    fingerprint: (i32, u64),
+    /// Whether the members that can choose must pop, because they would lose messages if they pulled.
+    pub must_pop: bool,
+    /// Whether a member has pulled since the group last had no members.
+    pub had_pullers: bool,
     pub conflict: Option<SubscriptionConflict>,
     /// The time at which the broker last reported that this group's members have conflicting subscriptions.
     conflict_reported_at: Option<Instant>,
@@ -97,11 +97,6 @@ pub struct ConsumerGroup {
 }
 
 impl ConsumerGroup {
-    /// Returns the group's subscription to a topic and the compiled filter, which is `None` if compilation failed.
-    pub fn filter(&self, topic: &str) -> Option<(&Subscription, Option<&Filter>)> {
-        self.subscriptions.get(topic).map(|current| (&current.data, current.filter.as_ref()))
-    }
-
     pub fn is_broadcasting(&self) -> bool {
         self.broadcasting
     }
@@ -117,15 +112,6 @@ impl ConsumerGroup {
         (&self.consume_type, &self.consume_from)
     }
 
-    pub fn subscription(&self, topic: &str) -> Option<&Subscription> {
-        self.subscriptions.get(topic).map(|subscribed| &subscribed.data)
-    }
-
-    /// Returns the group's subscriptions, ordered by topic.
-    pub fn subscriptions(&self) -> impl Iterator<Item = &Subscription> {
-        self.subscriptions.values().map(|subscribed| &subscribed.data)
-    }
-
     pub fn members(&self) -> impl Iterator<Item = (ConnId, &Member)> {
         self.members.iter().map(|(conn, member)| (*conn, member))
     }
@@ -137,61 +123,21 @@ impl ConsumerGroup {
 
     /// Returns the members' client ids, sorted and deduplicated.
     pub fn client_ids(&self) -> Vec<String> {
-        let mut ids: Vec<String> = self.members.values().map(|m| m.client_id.clone()).collect();
+        self.ids_of(&|_| true)
+    }
+
+    fn ids_of(&self, is_listed: &dyn Fn(&Member) -> bool) -> Vec<String> {
+        let mut ids: Vec<String> =
+            self.members.values().filter(|m| is_listed(m)).map(|m| m.client_id.clone()).collect();
         sort(&mut ids);
         ids.dedup();
         ids
     }
 
-    /// Applies the subscriptions in a heartbeat. Returns whether the set of topics changed.
-    fn subscribe(&mut self, source: ConnId, data: &ConsumerData, compile: &mut CompileFilter<'_>) -> bool {
-        let before = self.subscriptions.len();
-        let topics = topics(data);
-        self.subscriptions.retain(|topic, _| topics.binary_search(&&**topic).is_ok());
-        let mut changed = self.subscriptions.len() != before;
-        for new in &data.subscriptions {
-            let mut subscribed = || Box::new(GroupSubscription { data: new.clone(), source, filter: compile(new) });
-            match self.subscriptions.get_mut(&new.topic) {
-                Some(old) if old.data.version < new.version => *old = subscribed(),
-                Some(_) => {}
-                None => {
-                    self.subscriptions.insert(new.topic.clone(), subscribed());
-                    changed = true;
-                }
-            }
-        }
-        changed
+    /// Returns whether the connection was a member.
+    fn remove(&mut self, conn: ConnId) -> bool {
+        self.members.remove(&conn).map(|member| self.move_member(member.profile, 0)).is_some()
     }
-
-    /// Returns the additional memory that applying the subscriptions in `data` would need. The result has two parts:
-    /// the growth of the total, and the growth of the share of connection `conn`.
-    fn memory_delta(&self, conn: ConnId, data: &ConsumerData) -> MemoryDelta {
-        let (mut new, mut old, topics) = (0, MemoryDelta::default(), topics(data));
-        let mut release = |current: &GroupSubscription| {
-            let size = subscription_size(&current.data);
-            old.total += size;
-            old.connection += if current.source == conn { size } else { 0 };
-        };
-        for incoming in &data.subscriptions {
-            let current = self.subscriptions.get(&incoming.topic);
-            if current.is_none_or(|current| current.data.version < incoming.version) {
-                new += subscription_size(incoming);
-                if let Some(current) = current {
-                    release(current);
-                }
-            }
-        }
-        let is_dropped = |topic: &str| topics.binary_search(&topic).is_err();
-        self.subscriptions.iter().filter(|(topic, _)| is_dropped(topic)).for_each(|(_, current)| release(current));
-        MemoryDelta { total: new.saturating_sub(old.total), connection: new.saturating_sub(old.connection) }
-    }
-}
-
-/// Returns the topics that a consumer subscribes to according to its heartbeat data, sorted.
-fn topics(data: &ConsumerData) -> Vec<&str> {
-    let mut topics: Vec<&str> = data.subscriptions.iter().map(|data| &*data.topic).collect();
-    sort(&mut topics);
-    topics
 }
 
 /// A callback that compiles a subscription's filter.
@@ -212,8 +158,6 @@ pub struct ConnectedGroups {
     /// The memory that the members and subscriptions use. Removed members stay counted until the next call to
     /// [`Self::expire`].
     budget: MemoryBudget,
-    /// Subscription conflicts that have not been reported yet.
-    conflicts: Vec<(String, SubscriptionConflict)>,
     /// A connection whose client id is the same as in the last heartbeat, if that has not been reported yet.
     duplicate: Option<ConnId>,
     /// Connections on which the broker has refused a consumer group in a heartbeat. The broker logs only the first such
@@ -230,6 +174,15 @@ impl ConnectedGroups {
         heartbeat: &Heartbeat,
         max: usize,
     ) -> Result<(), Refusal> {
+        for data in heartbeat.consumers.iter().filter(|_| !heartbeat.without_sub) {
+            if self.consumers.get(&data.group).is_some_and(|group| group.exceeds_profiles(conn, data)) {
+                let remark = format!(
+                    "the members of consumer group [{}] have the maximum of {MAX_PROFILES} different subscriptions; use more groups",
+                    data.group
+                );
+                return Err(Refusal::new(Code::SYSTEM_BUSY, remark));
+            }
+        }
         self.budget.check((conn, principal), self.memory_delta(conn, heartbeat), max)
     }
 
@@ -246,7 +199,7 @@ impl ConnectedGroups {
         let mut sub_changed = heartbeat.fingerprint == 0;
         let (client_id, language) = (heartbeat.client_id.clone(), heartbeat.language.clone());
         let info = Arc::new(ClientInfo { client_id, language, version: heartbeat.version });
-        let member = || Member { info: Arc::clone(&info), last_seen: now };
+        let member = || Member { info: Arc::clone(&info), last_seen: now, profile: 0 };
         let names = heartbeat.producers.iter().chain(heartbeat.consumers.iter().map(|data| &data.group));
         self.joined.extend(names.map(|name| (conn, name.clone())));
         for group in &heartbeat.producers {
@@ -264,27 +217,22 @@ impl ConnectedGroups {
             group.broadcasting = data.message_model == BROADCASTING;
             group.consume_type.clone_from(&data.consume_type);
             group.consume_from.clone_from(&data.from);
-            let joined = group.members.insert(conn, member()).is_none_or(|old| old.client_id != heartbeat.client_id);
-            let same_fingerprint = group.fingerprint == heartbeat.fingerprint;
-            sub_changed |= !same_fingerprint && (heartbeat.without_sub || !group.subscriptions.is_empty());
-            // A V2 heartbeat may omit the subscriptions, in which case the stored subscriptions stay unchanged.
-            let mut topics_changed = false;
+            let same_fingerprint = group.fingerprint.0 == heartbeat.fingerprint;
+            sub_changed |= !same_fingerprint && (heartbeat.without_sub || group.subscriptions().next().is_some());
+            let old = group.members.get(&conn).map_or(0, |member| member.profile);
+            // A V2 heartbeat may omit the subscriptions. A new member then has the latest ones.
             if !heartbeat.without_sub {
-                group.fingerprint = heartbeat.fingerprint;
-                let unreported = group.update_conflict(now, conn, &heartbeat.client_id, data);
-                self.conflicts.extend(unreported.map(|conflict| (data.group.clone(), conflict)));
-                topics_changed = group.subscribe(conn, data, compile);
+                group.fingerprint = (heartbeat.fingerprint, group.intern(conn, data, compile));
             }
-            if (joined || topics_changed) && !group.broadcasting {
+            let profile = if heartbeat.without_sub && old != 0 { old } else { group.fingerprint.1 };
+            group.move_member(old, profile);
+            let replaced = group.members.insert(conn, Member { profile, ..member() });
+            let joined = replaced.is_none_or(|old| old.client_id != heartbeat.client_id);
+            if (joined || profile != old) && !group.broadcasting {
                 changed.push(group_change(&data.group, group));
             }
         }
         (changed, sub_changed)
-    }
-
-    /// Drains the unreported subscription conflicts, each with its group name.
-    pub fn take_conflicts(&mut self) -> impl Iterator<Item = (String, SubscriptionConflict)> {
-        core::mem::take(&mut self.conflicts).into_iter()
     }
 
     /// Returns the connection of another running client that has the client id of the last heartbeat, once.
@@ -331,9 +279,9 @@ impl ConnectedGroups {
         }
         for group in self.consumers.values() {
             let Some(first) = group.members.keys().next() else { continue };
-            for subscription in group.subscriptions.values() {
-                let owner = if group.members.contains_key(&subscription.source) { &subscription.source } else { first };
-                budget.count(*owner, subscription_size(&subscription.data));
+            for profile in group.profiles() {
+                let owner = if group.members.contains_key(&profile.source) { &profile.source } else { first };
+                budget.count(*owner, profile.size());
             }
         }
         for (id, client) in self.clients.0.iter().filter(|(_, client)| client.conn.is_none()) {
@@ -347,7 +295,7 @@ impl ConnectedGroups {
     /// whose update was lost would otherwise never send them again.
     pub fn request_full_heartbeat(&mut self, group: &str) {
         if let Some(group) = self.consumers.get_mut(group) {
-            group.fingerprint = 0;
+            group.fingerprint.0 = 0;
         }
     }
 
@@ -393,7 +341,7 @@ impl ConnectedGroups {
         for (name, conn) in expired {
             self.remove_producer(&name, conn);
         }
-        let changed = self.drop_consumers(|members| members.retain(|_, member| !is_expired(member)));
+        let changed = self.drop_consumers(is_expired);
         self.joined.retain(|(conn, name)| {
             let consumers = self.consumers.get(name).map(|group| &group.members);
             consumers.into_iter().chain(self.producers.get(name)).any(|members| members.contains_key(conn))
@@ -405,6 +353,10 @@ impl ConnectedGroups {
 
     pub fn consumers(&self, group: &str) -> Option<&ConsumerGroup> {
         self.consumers.get(group)
+    }
+
+    pub fn consumers_mut(&mut self, group: &str) -> Option<&mut ConsumerGroup> {
+        self.consumers.get_mut(group)
     }
 
     pub fn all_consumers(&self) -> impl Iterator<Item = (&str, &ConsumerGroup)> {
@@ -435,17 +387,16 @@ impl ConnectedGroups {
         (self.consumers.values().map(|g| g.members.len()).sum(), self.producers.values().map(OrdMap::len).sum())
     }
 
-    /// Calls `remove` on the members of each consumer group. Returns the groups to notify.
-    fn drop_consumers(&mut self, remove: impl Fn(&mut OrdMap<ConnId, Member>)) -> Vec<GroupChange> {
+    /// Removes the selected members of each consumer group. Returns the groups to notify.
+    fn drop_consumers(&mut self, is_selected: impl Fn(&Member) -> bool) -> Vec<GroupChange> {
         let mut changed = Vec::new();
         self.consumers.retain(|name, group| {
-            let before = group.members.len();
-            remove(&mut group.members);
-            if group.members.len() != before && !group.members.is_empty() {
-                group.clear_stale_conflict();
-                if !group.broadcasting {
-                    changed.push(group_change(name, group));
-                }
+            let conns: Vec<ConnId> = group.members().filter(|(_, it)| is_selected(it)).map(|(conn, _)| conn).collect();
+            for conn in &conns {
+                group.remove(*conn);
+            }
+            if !(conns.is_empty() || group.members.is_empty() || group.broadcasting) {
+                changed.push(group_change(name, group));
             }
             !group.members.is_empty()
         });
@@ -471,12 +422,11 @@ impl ConnectedGroups {
 
     fn remove_consumer(&mut self, name: &str, conn: ConnId) -> Option<GroupChange> {
         let group = self.consumers.get_mut(name)?;
-        group.members.remove(&conn)?;
+        group.remove(conn).then_some(())?;
         if group.members.is_empty() {
             self.consumers.remove(name);
             return None;
         }
-        group.clear_stale_conflict();
         (!group.broadcasting).then(|| group_change(name, group))
     }
 }

@@ -2,6 +2,7 @@
 
 use super::*;
 use skylark_core::prelude::*;
+use skylark_core::wire::types::ConsumerData;
 
 fn consumer_heartbeat(id: &str, topics: &[(&str, i64)]) -> Heartbeat {
     let subscriptions = topics
@@ -15,6 +16,7 @@ fn consumer_heartbeat(id: &str, topics: &[(&str, i64)]) -> Heartbeat {
             consume_type: "CONSUME_PASSIVELY".into(),
             message_model: "CLUSTERING".into(),
             from: "CONSUME_FROM_LAST_OFFSET".into(),
+            read_mode: skylark_core::wire::types::ReadMode::Unknown,
             subscriptions,
         }],
         ..Default::default()
@@ -61,10 +63,11 @@ fn conflict_clears_when_either_member_leaves() {
         [ConnectedGroups::on_closed, |groups, conn| groups.unregister(conn, None, Some("G"))];
     for (leave, conn) in leave_fns.into_iter().flat_map(|leave| [(leave, 1), (leave, 2)]) {
         let mut groups = ConnectedGroups::default();
-        for (conn, id, topic) in [(1, "a", "T"), (2, "b", "U"), (3, "c", "U")] {
-            apply(&mut groups, conn, &consumer_heartbeat(id, &[(topic, 1)]));
+        for (conn, id, topic) in [(1, "a", "T"), (2, "b", "U")] {
+            apply(&mut groups, conn, &consumer_heartbeat(id, &[(topic, 1), ("%RETRY%G", 1)]));
         }
-        let has_conflict = |groups: &ConnectedGroups| groups.consumers("G").expect("members").conflict.is_some();
+        let has_conflict =
+            |groups: &ConnectedGroups| groups.consumers("G").expect("members").find_conflict(&|_, _| None).is_some();
         assert!(has_conflict(&groups));
         leave(&mut groups, ConnId(conn));
         assert!(!has_conflict(&groups), "{conn} left");
@@ -110,7 +113,7 @@ fn heartbeat_without_subscriptions_keeps_stored_ones() {
     apply(&mut groups, 1, &consumer_heartbeat("a", &[("T", 1)]));
     let light = Heartbeat { without_sub: true, ..consumer_heartbeat("a", &[]) };
     assert!(apply(&mut groups, 1, &light).0.is_empty());
-    assert!(groups.consumers("G").and_then(|g| g.filter("T")).is_some());
+    assert!(groups.consumers("G").and_then(|g| g.subscription("T")).is_some());
 }
 
 #[test]

@@ -33,9 +33,9 @@ impl<S: Store> Broker<S> {
         let (retries, failure) = self.delivery_state(&receipt).ok_or_else(|| receipt.stale())?;
         let failure =
             failure.unwrap_or_else(|| Failure::expired("").into()).with(Cause::parse_report(report.as_deref()));
-        let group = match &receipt.source {
-            Source::Queue((group, ..)) => &**group,
-            Source::Lite((group, _)) => group,
+        let (group, topic) = match &receipt.source {
+            Source::Queue((group, topic, _)) => (&**group, &**topic),
+            Source::Lite((group, queue)) => (&**group, &**queue),
         };
         let slice = match self.read_delivered(&receipt) {
             Ok(slice) => slice,
@@ -53,7 +53,7 @@ impl<S: Store> Broker<S> {
             let reason = "cannot write to the dead-letter topic now, so the message stays in flight; retry the request, and check the broker's disk if the error persists";
             return Err(Refusal::new(Code::SYSTEM_BUSY, reason));
         }
-        self.count_failure(group, &failure);
+        self.count_failure(group, topic, &failure);
         self.ack_received(now, call, &receipt)
     }
 

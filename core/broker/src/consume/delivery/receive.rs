@@ -1,6 +1,6 @@
 //! Runs a gRPC consumer's receive as a pop, and selects the messages that the response may contain.
 
-use crate::clients::filter::{Filter, split_tags};
+use crate::clients::filter::{Filter, FilterText, split_tags};
 use crate::consume::pop_requests::{PopRequest, check_pop_limits};
 use crate::consume::scan::PullBatch;
 use crate::parked::pops::{HeldPop, PopKind, PopStart, Protocol};
@@ -93,7 +93,6 @@ impl<S: Store> Broker<S> {
         } else {
             self.clients.filters.for_expression(&self.config, expression_type, expression)?
         };
-        self.record_subscription(group, topic, expression_type, expression);
         if let Filter::Tags(_) = filter {
             if expression.len() > MAX_TAG_EXPRESSION_LEN {
                 let reason = format!(
@@ -107,7 +106,10 @@ impl<S: Store> Broker<S> {
             self.observations.workers.insert(group.into(), pop.deadline.plus_ms(receiver.invisible_ms));
         }
         let start = if receiver.is_worker { PopStart::First } else { PopStart::Recent };
-        self.run_pop(now, HeldPop { filter, start, protocol: Protocol::Grpc(receiver), ..pop })
+        let pop = HeldPop { filter, start, ..pop };
+        let client = Some(&*receiver.client).filter(|_| !receiver.is_worker);
+        let selector = self.add_reader(&pop, topic, FilterText::new(expression_type, expression), client)?;
+        self.run_pop(now, HeldPop { selector, protocol: Protocol::Grpc(receiver), ..pop })
     }
 
     /// Logs a warning the first time that an unordered group receives from a FIFO topic.

@@ -5,8 +5,9 @@
 //! offset is the next message to pop, and this module keeps no state for the queue. Offsets and in-flight messages are
 //! persisted together in one snapshot.
 //!
-//! A pull consumer of the same group may also commit an offset. All messages below that offset then count as consumed.
-//! Such a commit can move the offset backward only if nothing is in flight.
+//! A member that pulls starts after the messages of unordered pops, and its commits leave them in flight. After any other
+//! commit, all messages below its offset count as consumed. A commit can move the offset backward only if nothing is in
+//! flight.
 //!
 //! After an orderly pop, the queue is blocked until all its in-flight messages are acknowledged or expire. Delivery
 //! then restarts at the committed offset. It repeats later messages even if they were acknowledged, so that no message
@@ -29,6 +30,8 @@ use skylark_core::wire::body::tables::{InFlightRange, SavedInFlight};
 pub type GroupQueue = (String, String, u32);
 
 const NEVER: Instant = Instant(u64::MAX);
+/// The value of [`InFlightMessage::redeliveries`] for an unclaimed message.
+pub(super) const UNCLAIMED: i32 = -1;
 
 /// A popped message that is not yet acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,8 +40,8 @@ pub struct InFlightMessage {
     pub popped_at: Unix,
     /// The end of the invisible time.
     pub expires_at: Instant,
-    /// The number of times that earlier orderly pops have already delivered this message. After an unordered pop, 1 marks a
-    /// leased message, so that the mark is saved and replicated in the existing formats.
+    /// The number of times that earlier orderly pops have already delivered this message. After an unordered pop, it is
+    /// [`UNCLAIMED`] or a [`Terms::mark`], which are thus saved and replicated in the existing formats.
     pub redeliveries: i32,
     /// Whether the consumer returned the message unprocessed, so that the next delivery does not count as a retry. This
     /// flag is neither persisted nor replicated.
@@ -48,9 +51,8 @@ pub struct InFlightMessage {
 }
 
 impl InFlightMessage {
-    /// Returns whether a message of an unordered pop has a lease.
-    pub fn is_leased(&self) -> bool {
-        self.redeliveries == 1
+    pub const fn is_unclaimed(&self) -> bool {
+        self.redeliveries == UNCLAIMED
     }
 
     /// Returns `false` if a restart has erased whether a consumer still holds the message or has failed it.
@@ -85,7 +87,7 @@ impl InFlightMessage {
             popped_at: range.popped_at,
             expires_at,
             redeliveries: range.redeliveries,
-            is_suspended: false,
+            is_suspended: range.redeliveries == UNCLAIMED,
             failure: None,
         }
     }
@@ -106,6 +108,10 @@ pub(super) struct InFlightQueue {
     /// The `attemptId` of the last orderly pop, by which a client's retry of that pop is recognized. May be empty.
     /// `None` for unordered pops.
     pub(super) order: Option<String>,
+    /// Whether `messages` has had an unclaimed message.
+    pub(super) has_unclaimed: bool,
+    /// By selector ID, the offset below which that filter has rejected every unclaimed message.
+    pub(super) cursors: OrdMap<u64, i64>,
 }
 
 impl InFlightQueue {
@@ -176,6 +182,20 @@ impl InFlight {
         self.update_committed(&group_queue).unwrap_or(offset)
     }
 
+    /// Raises the next offset to pop. Returns `false` unless messages of unordered pops are in flight.
+    pub(super) fn advance(&mut self, group: &str, topic: &str, queue_id: u32, offset: i64) -> bool {
+        if self.table.is_empty() {
+            return false;
+        }
+        let group_queue = (group.into(), topic.into(), queue_id);
+        let Some(state) = self.table.get_mut(&group_queue).filter(|state| state.order.is_none()) else { return false };
+        if state.next < offset {
+            state.next = offset;
+            self.changes.mark(&group_queue, []);
+        }
+        true
+    }
+
     /// Returns the consumer offset to commit for a queue. It is the lower of the first unacked offset and the next
     /// offset to pop. Removes the queue's entry if no message is unacked.
     fn update_committed(&mut self, group_queue: &GroupQueue) -> Option<i64> {
@@ -227,7 +247,9 @@ impl InFlight {
                 continue;
             }
             in_flight.count += messages.len();
-            let mut state = InFlightQueue { next: next.min(end), messages, due: NEVER, order: ordered_attempt };
+            let (has_unclaimed, order) = (messages.values().any(InFlightMessage::is_unclaimed), ordered_attempt);
+            let mut state =
+                InFlightQueue { next: next.min(end), messages, order, has_unclaimed, ..InFlightQueue::default() };
             state.due = state.next_due();
             in_flight.table.insert((group, topic, queue), state);
         }
@@ -272,6 +294,17 @@ impl ConsumerOffsets {
         }
     }
 
+    /// Returns the offset at which a member starts to pull a queue.
+    pub fn pull_start(&self, group: &str, topic: &str, queue_id: u32) -> Option<i64> {
+        let state = self.in_flight.table.get(&(group.into(), topic.into(), queue_id));
+        state.filter(|state| state.order.is_none()).map(|state| state.next).or(self.get(group, topic, queue_id))
+    }
+
+    /// Returns whether the messages of an orderly pop block a queue.
+    pub fn has_ordered_batch(&self, now: Instant, group_queue: &GroupQueue) -> bool {
+        self.in_flight.table.get(group_queue).is_some_and(|state| state.order.is_some() && !state.is_expired(now))
+    }
+
     /// Records that a consumer group popped the messages at `offsets`, and that its next pop starts at `next`. Returns,
     /// for each message, how many times orderly pops delivered it before.
     pub fn record_pop(
@@ -286,9 +319,9 @@ impl ConsumerOffsets {
         let previous_next = in_flight.table.get(group_queue).map_or(i64::MIN, |state| state.next);
         let state = in_flight.table.entry(group_queue.clone()).or_insert_with(|| InFlightQueue {
             next,
-            messages: OrdMap::new(),
             due: NEVER,
             order: order.map(Into::into),
+            ..InFlightQueue::default()
         });
         let repeated = order.is_some_and(|attempt| !attempt.is_empty() && state.order.as_deref() == Some(attempt));
         in_flight.count -= state.messages.len();
@@ -308,7 +341,8 @@ impl ConsumerOffsets {
         // time expires, and 0 in a later pop.
         let previous_count = |offset: &i64| old.get(offset).map_or(0, |message| message.redeliveries);
         let increment = |offset: &i64| {
-            i32::from(order.is_some() && !repeated && (*offset < previous_next || old.contains_key(offset)))
+            let has_failed = old.get(offset).map_or(*offset < previous_next, |message| !message.is_suspended);
+            i32::from(order.is_some() && !repeated && has_failed)
         };
         let times: Vec<i32> = offsets.iter().map(|offset| previous_count(offset) + increment(offset)).collect();
         state.messages.extend(offsets.iter().zip(&times).map(|(offset, times)| {
@@ -386,7 +420,7 @@ impl ConsumerOffsets {
     pub fn set_terms(&mut self, group_queue: &GroupQueue, offset: i64, terms: Terms) {
         let state = self.in_flight.table.get_mut(group_queue).filter(|state| state.order.is_none());
         let Some(message) = state.and_then(|state| state.messages.get_mut(&offset)) else { return };
-        message.redeliveries = terms.lease.is_some().into();
+        message.redeliveries = terms.mark();
         if let Some(failure) = message.failure.as_mut().filter(|failure| failure.terms != terms) {
             Arc::make_mut(failure).terms = terms;
         }

@@ -9,6 +9,7 @@ pub mod light;
 #[cfg(feature = "raft")]
 pub mod replicate;
 pub mod subscriptions;
+mod unclaimed;
 
 use in_flight::{GroupQueue, InFlight};
 use light::{LightOffsets, parent_of};
@@ -106,6 +107,17 @@ impl ConsumerOffsets {
         }
         self.commit(group, topic, queue_id, offset);
         Ok(())
+    }
+
+    /// Like [`Self::try_commit`], for a reader that has started at [`Self::pull_start`]. Unordered popped messages stay in
+    /// flight.
+    pub fn try_advance(&mut self, max: usize, group: &str, topic: &str, id: u32, offset: i64) -> Result<(), Refusal> {
+        if self.in_flight.advance(group, topic, id, offset) {
+            self.dirty = true;
+            touch(&mut self.touched, group, topic);
+            return Ok(());
+        }
+        self.try_commit(max, group, topic, id, offset)
     }
 
     /// Resets a consumer group's offset in a queue and drops the group's popped, unacknowledged messages there. Until

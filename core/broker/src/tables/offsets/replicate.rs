@@ -97,6 +97,7 @@ impl ConsumerOffsets {
         in_flight.count -= state.messages.len();
         update.removed.iter().for_each(|offset| _ = state.messages.remove(offset));
         for range in &update.ranges {
+            state.has_unclaimed |= range.redeliveries == super::in_flight::UNCLAIMED;
             let offsets = range.first..range.first.saturating_add(range.count.min(MAX_UPDATE_MESSAGES as i64));
             state.messages.extend(offsets.map(|offset| (offset, InFlightMessage::from_range(range, now))));
         }
@@ -104,6 +105,7 @@ impl ConsumerOffsets {
         // The first scan for expired messages computes the real deadlines.
         (state.next, state.due, in_flight.due) = (update.next, Instant(0), Instant(0));
         state.order.clone_from(&update.order);
+        state.cursors.clear();
         if state.messages.is_empty() {
             in_flight.table.remove(group_queue);
         }

@@ -1,6 +1,8 @@
-//! Remembers when, from where and with which filter each group has read each topic. Only diagnoses depend on this.
+//! Remembers when, from where and with which filter each group has read each topic. Diagnoses depend on this, and so
+//! does `clients::readers` after a restart.
 
 use super::ConsumerOffsets;
+use crate::clients::filter::FilterText;
 use crate::tables::change_set::ChangeSet;
 use skylark_core::ordered::OrdMap;
 use skylark_core::prelude::*;
@@ -11,6 +13,8 @@ const MAX_SUBSCRIPTIONS: usize = 20_000;
 /// The number of a topic's queues for which a subscription has offsets.
 pub const MAX_QUEUES: u32 = 128;
 const MAX_FILTER_BYTES: usize = 1024;
+/// Maximum total length of the saved filters of a shared subscription.
+const MAX_SHARED_BYTES: usize = 4096;
 const USE_PRECISION_MS: u64 = 3_600_000;
 const UNDECIDED: i64 = -1;
 
@@ -70,9 +74,33 @@ impl ConsumerOffsets {
         self.subscriptions.get(group, topic).cloned().unwrap_or_else(new)
     }
 
-    /// Records that a group reads a topic with a filter expression.
-    pub fn record_use(&mut self, now: Unix, (group, topic): (&str, &str), is_sql: bool, expression: &str) {
-        let filter = Some(expression).filter(|text| text.len() <= MAX_FILTER_BYTES);
+    /// Returns the saved filters of a group whose members read a topic with different ones.
+    pub fn shared_filters(&self, group: &str, topic: &str) -> &[String] {
+        self.subscriptions.get(group, topic).and_then(|row| row.shared.as_deref()).unwrap_or_default()
+    }
+
+    pub fn set_shared_filters<'a>(
+        &mut self,
+        now: Unix,
+        (group, topic): (&str, &str),
+        filters: impl Iterator<Item = FilterText<'a>>,
+    ) {
+        let mut bytes = 0;
+        let mut shared: Vec<String> = filters.map(|filter| format!("{}:{}", filter.kind(), filter.text)).collect();
+        shared.retain(|text| {
+            bytes += text.len();
+            bytes <= MAX_SHARED_BYTES
+        });
+        if shared != self.shared_filters(group, topic) {
+            let shared = Some(shared).filter(|shared| !shared.is_empty());
+            self.put_subscription(SavedSubscription { shared, ..self.subscription_or_new(now, group, topic) });
+        }
+    }
+
+    /// Records that a group reads a topic with a filter, or with several if `filter` is `None`.
+    pub fn record_use(&mut self, now: Unix, (group, topic): (&str, &str), filter: Option<FilterText<'_>>) {
+        let is_sql = filter.is_some_and(|filter| filter.is_sql);
+        let filter = filter.map(|filter| filter.text).filter(|text| text.len() <= MAX_FILTER_BYTES);
         let has_filter = |row: &SavedSubscription| (row.is_sql, row.filter.as_deref()) == (is_sql, filter);
         let is_current = |row: &SavedSubscription| has_filter(row) && row.used_at.abs_diff(now.0) < USE_PRECISION_MS;
         if self.subscriptions.get(group, topic).map_or(self.subscriptions.count >= MAX_SUBSCRIPTIONS, is_current) {

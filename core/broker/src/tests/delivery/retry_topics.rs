@@ -121,7 +121,7 @@ fn retries_follow_a_group_from_pull_to_grpc() {
 fn retries_follow_a_group_from_grpc_to_pull() {
     let mut fixture = Fixture::with_waiting_retry();
     fixture.join(PULL, "G", &["T", "%RETRY%G"]);
-    fixture.run(20_000);
+    fixture.run(5000);
     assert_eq!(fixture.pull_retries("G", "%RETRY%G"), "", "a gRPC consumer is still connected");
     fixture.close(SIMPLE);
     fixture.run(20_000);
@@ -142,4 +142,12 @@ fn a_new_group_gets_its_retry_topic_without_the_pop_retries_in_it() {
     let (queue, receipt) = (QueueRef { topic: "%RETRY%G_T", queue_id: 0 }, format!("0 {}", received[0].popped_at.0));
     fixture.ok(Request::Pop(Pop::Ack { group: "G", queue, receipt: &receipt, offset: 0, lite: None }));
     assert_eq!(fixture.world.broker.tables.offsets.get("G", "%RETRY%%1%G_T", 0), Some(1));
+}
+
+#[test]
+fn retries_move_to_a_pull_consumer_when_a_connected_consumer_stops_receiving() {
+    let mut fixture = Fixture::with_waiting_retry();
+    fixture.join(PULL, "G", &["T", "%RETRY%G"]);
+    fixture.run(30_000);
+    assert_eq!(fixture.pull_retries("G", "%RETRY%G"), "a0");
 }

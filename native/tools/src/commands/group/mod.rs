@@ -393,7 +393,9 @@ impl Describe {
             let row = |at: &LiteLag| json!({ "name": at.lite, "lag": at.lag, "oldestUnconsumed": oldest(at) });
             json["liteTopics"] = lite_topics.iter().map(row).collect();
         }
-        print_notes(group.conflict.iter().cloned().collect());
+        let warnings = diagnosis.topic_warnings().into_iter();
+        let warnings = warnings.map(|(_, _, fault, _)| format!("warning: group {} {fault}", group.name));
+        print_notes(group.conflict.iter().cloned().chain(warnings).collect());
         self.scope.report(&cluster, json, || {
             print_group(&cluster, &group, &diagnosis, &dead_letters);
             let mut table = Table::new(&["LITE-TOPIC", "LAG", "OLDEST-UNCONSUMED"]);

@@ -87,14 +87,26 @@ impl Skip {
             table.print();
         }
         let (effect, dry_run) = (format!("1 message to the dead letters of group {name}"), self.confirmation.dry_run);
-        self.confirmation.ask(&format!("This moves {effect}, so later messages overtake it."), name)?;
+        let repeats = cluster.skip_repeats(broker, name, queue, offset).await?;
+        let cost = match repeats {
+            0 => String::new(),
+            _ => format!(
+                " The consumer cannot drop a single message, so it receives up to {} again.",
+                pluralize(repeats, "later message")
+            ),
+        };
+        self.confirmation.ask(&format!("This moves {effect}, so later messages overtake it.{cost}"), name)?;
         if !dry_run {
             cluster.skip_message(broker, name, queue, offset).await?;
         }
         let message = json!({ "id": copy.id, "offset": offset, "keys": copy.property(KEYS), "body": body });
-        self.scope.report(&cluster, json!({ "group": name, "dryRun": dry_run, "message": message }), || {
-            print_sentence(&format!("{} {effect}.", if dry_run { "Would move" } else { "Moved" }));
-        })
+        self.scope.report(
+            &cluster,
+            json!({ "group": name, "dryRun": dry_run, "message": message, "repeats": repeats }),
+            || {
+                print_sentence(&format!("{} {effect}.{cost}", if dry_run { "Would move" } else { "Moved" }));
+            },
+        )
     }
 }
 
