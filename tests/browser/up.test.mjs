@@ -335,3 +335,45 @@ test("errors name the cause and the remedy", async () => {
   assert.equal(await help.exited, 0);
   assert.match(help.output.stdout, /Usage: skylark-mq up/);
 });
+
+test("dlq lists and resends the dead letters of a worker", async (t) => {
+  const dlq = async (line, code = 0) => {
+    const { exited, output } = run([...NODE_22, "dlq", ...line.split(" "), "-n", shared.namesrv]);
+    assert.equal(await exited, code, output.stderr);
+    return output.stdout + output.stderr;
+  };
+  const client = await connect(shared.url, CLIENT);
+  t.after(() => client.close());
+  const [group, done, failures] = ["skylark-jobs-mails", [], new Set(["bounced", "blocked"])];
+  for (const body of failures) await client.producer(CLIENT).send({ topic: "mails", body });
+  client.worker("mails", (job) => {
+    return failures.delete(job.text())
+      ? job.nack({ invalid: true, error: `was ${job.text()}` })
+      : done.push(job.text());
+  });
+  await waitFor("two dead letters", async () => /skylark-jobs-mails +2/.test(await dlq("list")), 60_000);
+  assert.match(await dlq(`list ${group}`), /mails +\d +\w+ +was bounced +bounced/);
+  assert.match(await dlq(`resend ${group} --all --dry-run`), /Would resend 2 dead letters/);
+  assert.match(await dlq(`resend ${group} --reason blocked`), /Resent 1 dead letter to/);
+  await waitFor("the resent job", () => done.length > 0, 60_000);
+  assert.deepEqual([done, JSON.parse(await dlq(`list ${group} --json`)).total], [["blocked"], 1]);
+  assert.match(await dlq(`resend ${group}`, 2), /pass either --all/);
+  assert.match(await dlq("list mailers", 1), /group mailers does not exist/);
+});
+
+test("on the embedded broker, a job that kills the process becomes a dead letter", async () => {
+  const app = `
+    import { openBroker } from "skylark-mq/server";
+    const client = await (await openBroker({ storage: "crashes.db" })).connect({ timeout: 20_000 });
+    if (process.argv[2]) await client.producer({ timeout: 20_000 }).send({ topic: "jobs", body: "crash" });
+    client.worker("jobs", () => process.kill(process.pid, "SIGKILL"), { retries: 1 });
+    for await (const letter of client.consumer("%DLQ%skylark-jobs-jobs", { broadcast: true, from: "first" })) {
+      process.stdout.write(letter.text(), () => process.exit());
+    }`;
+  writeFileSync(join(project.path, "crashes.mjs"), app);
+  for (let starts = 0; ; starts++) {
+    assert.ok(starts <= 3, "the job crashes more starts than its retries allow");
+    const { exited, output } = run([NODE_22[0], "crashes.mjs", ...(starts === 0 ? ["send"] : [])]);
+    if ((await exited) !== null) return assert.deepEqual([output.stdout, starts > 0], ["crash", true], output.stderr);
+  }
+});

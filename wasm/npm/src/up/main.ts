@@ -7,6 +7,7 @@ import type { BrokerEvent } from "../server-types.js";
 import { hasSqlite } from "../sqlite-drivers.js";
 import { apply } from "./apply.js";
 import { type Config, readConfig } from "./config.js";
+import { dlq } from "./dlq.js";
 import { HELP, LIMITATIONS, type Options, parseOptions } from "./options.js";
 import { startServer } from "./server.js";
 
@@ -48,10 +49,16 @@ function exit(code: number, message: string): never {
   process.exit(code);
 }
 
+const REMOTE_COMMANDS = new Map([
+  ["apply", apply],
+  ["dlq", dlq],
+]);
+
 async function run(args: string[]): Promise<void> {
-  if (args[0] === "apply") {
+  const command = REMOTE_COMMANDS.get(args[0] ?? "");
+  if (command !== undefined) {
     // Exit without waiting for the idle connections to close.
-    return void process.stdout.write(`${await apply(args.slice(1))}\n`, () => process.exit());
+    return void process.stdout.write(`${await command(args.slice(1))}\n`, () => process.exit());
   }
   const options = parseOptions(args);
   if (options === "help") return console.log(HELP);
@@ -61,8 +68,6 @@ async function run(args: string[]): Promise<void> {
 
 await run(process.argv.slice(2)).catch((error: Error) => {
   if (error instanceof SkylarkError && error.name !== "UsageError") exit(1, error.message);
-  exit(
-    2,
-    `${error.message}\nFor usage, run \`npx skylark-mq ${process.argv[2] === "apply" ? "apply" : "up"} --help\`.`,
-  );
+  const [, , name = ""] = process.argv;
+  exit(2, `${error.message}\nFor usage, run \`npx skylark-mq ${REMOTE_COMMANDS.has(name) ? name : "up"} --help\`.`);
 });

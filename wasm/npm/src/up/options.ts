@@ -13,6 +13,7 @@ export const HELP = `Run a NameServer, a broker and the console on 127.0.0.1
 
 Usage: skylark-mq up [OPTIONS]
        skylark-mq apply [OPTIONS] <FILE>    Set up topics and users on a running server
+       skylark-mq dlq <list|resend> ...     List or resend its dead letters
 
 Options:
   -c, --config <FILE>       The native server's settings file
@@ -61,7 +62,7 @@ export interface Options {
 export function parseOptions(args: string[]): Options | "help" {
   const [command, ...flags] = args;
   if (command === undefined || ["help", "--help", "-h"].includes(command)) return "help";
-  if (command !== "up") throw new UsageError(`unknown command "${command}"; the commands are "up" and "apply"`);
+  if (command !== "up") throw new UsageError(`unknown command "${command}"; the commands are "up", "apply" and "dlq"`);
   const { values } = parseArgs({ args: flags, options: FLAGS });
   if (values.help) return "help";
   if (values.dir === "") throw new UsageError('invalid --dir "": expected the path of a directory');

@@ -1,0 +1,20 @@
+// Connects the commands that administer a running server.
+
+import process from "node:process";
+import { openCommands } from "../commands.js";
+import type { Operator } from "../operator-types.js";
+
+export const REMOTE_FLAGS = { namesrv: { type: "string", short: "n" }, help: { type: "boolean", short: "h" } } as const;
+
+export const REMOTE_HELP = `  -n, --namesrv <ADDRESS>  HOST:PORT or URL of the NameServer [env: NAMESRV_ADDR] [default: 127.0.0.1:9876]
+  -h, --help               Print help
+
+If the server has users, set ROCKETMQ_ACCESS_KEY and ROCKETMQ_SECRET_KEY to those of a super user.`;
+
+/** Returns the operator of the server that `--namesrv` or the environment names. */
+export async function openOperator(namesrv: string | undefined): Promise<Operator> {
+  const { NAMESRV_ADDR, ROCKETMQ_ACCESS_KEY: accessKey, ROCKETMQ_SECRET_KEY: secretKey } = process.env;
+  const addresses = (namesrv ?? (NAMESRV_ADDR || "127.0.0.1:9876")).match(/[^;,\s]+/g) ?? [];
+  const urls = addresses.map((address) => (address.includes("://") ? address : `tcp://${address}`));
+  return (await openCommands(urls, { accessKey, secretKey })).operator;
+}
