@@ -99,7 +99,7 @@ export interface GroupDiagnosis {
   /** The deliveries of about the last 40 s, and how many of them failed. Apache's broker does not count failures. */
   readonly recent: { readonly deliveries: number; readonly failures: number } | null;
   /** A topic that fails while another one does not. Unless the whole group fails, `recent` covers only this topic. */
-  readonly failingTopic: string | null;
+  readonly failingTopic?: string | null;
   /** The number of failed messages that wait for their next attempt. */
   readonly retrying: number | null;
   /** The latest three distinct errors, newest first. Only Skylark's clients report a `text`. */
