@@ -104,7 +104,9 @@ where
     let conn = shared.inspect(|state| state.conns.insert(address, queue));
     let reader = shared.runtime.spawn(self::read(shared.clone(), conn, read));
     shared.with(|state, now| state.machine.handle_linked(now, link, conn, addrs));
-    write_all(write, frames, || shared.with(|state, now| state.machine.handle_transfer(now, conn))).await;
+    let on_drain = || shared.with(|state, now| state.machine.handle_transfer(now, conn));
+    // A lone send is written at once.
+    write_all(write, frames, on_drain, || shared.inspect(|state| state.sends.len() > 1)).await;
     // The connection is closed, so stop the reader task if it is still running.
     reader.abort();
 }

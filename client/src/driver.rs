@@ -12,6 +12,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use skylark_client_core::vec_map::DequeMap;
 use skylark_client_core::{
     AdminId, AdminRequest, AdminResponse, Client, ClientConfig, ClientError, ConsumerId, Dedup, Event, Message,
     MessageQueue, SendId, SendResult,
@@ -34,6 +35,7 @@ use crate::token::TokenProvider;
 
 /// The results of a send, and the recall handle of a timer message.
 pub(crate) type SendOutcome = Result<(Vec<SendResult>, (String, Option<Dedup>)), ClientError>;
+type SendWaiter = oneshot::Sender<SendOutcome>;
 /// Responds to a transaction check: `Some(true)` commits, `Some(false)` rolls back, and `None` means unknown.
 pub(crate) type CheckFn = Arc<dyn Fn(&Message) -> Option<bool> + Send + Sync>;
 /// Returns a member's queues, given all queues, the client IDs of all members, and the member's own client ID.
@@ -70,7 +72,7 @@ pub(crate) struct State {
     pub(crate) conns: Connections,
     /// Whether a shutdown has begun, so that no consumer may start.
     pub(crate) closing: bool,
-    pub(crate) sends: HashMap<SendId, oneshot::Sender<SendOutcome>>,
+    pub(crate) sends: DequeMap<SendId, SendWaiter>,
     pub(crate) admins: HashMap<AdminId, oneshot::Sender<AdminOutcome>>,
     pub(crate) inboxes: HashMap<ConsumerId, Inbox>,
     /// Request messages that are waiting for a reply, by correlation ID.
@@ -126,7 +128,7 @@ impl Handle {
             machine,
             conns: Connections::new(),
             closing: false,
-            sends: HashMap::new(),
+            sends: DequeMap::default(),
             admins: HashMap::new(),
             inboxes: HashMap::new(),
             requests: HashMap::new(),
@@ -175,13 +177,13 @@ impl Shared {
     /// Runs `f` on the locked state, then processes all outputs and events that the state machine produces.
     pub(crate) fn with<R>(self: &Arc<Self>, f: impl FnOnce(&mut State, Now) -> R) -> R {
         let mut state = self.lock();
-        let result = f(&mut state, self.clock.now());
+        let (result, mut sent) = (f(&mut state, self.clock.now()), Vec::new());
         loop {
             if let Some(output) = state.machine.poll_output() {
                 self.handle_output(&mut state, output);
             } else if let Some(event) = state.machine.poll_event() {
                 // Handling an event may make the state machine request more I/O, so the loop polls it again.
-                self.handle_event(&mut state, event);
+                self.handle_event(&mut state, event, &mut sent);
             } else {
                 break;
             }
@@ -190,6 +192,11 @@ impl Shared {
         if next.is_some_and(|next| state.armed.is_none_or(|armed| next < armed)) {
             state.armed = next;
             self.timer_changed.notify_one();
+        }
+        // A woken task starts its next send at once, so it must not find the lock taken.
+        drop(state);
+        for (waiter, outcome) in sent {
+            let _ = waiter.send(outcome);
         }
         result
     }
@@ -218,12 +225,13 @@ impl Shared {
         }
     }
 
-    fn handle_event(self: &Arc<Self>, state: &mut State, event: Event) {
+    /// Handles an event, but leaves the result of a send in `sent`.
+    fn handle_event(self: &Arc<Self>, state: &mut State, event: Event, sent: &mut Vec<(SendWaiter, SendOutcome)>) {
         // If the application has dropped the future that waits for a result, discard that result.
         match event {
             Event::Sent { id, result, recall_handle, dedup } => {
                 if let Some(waiter) = state.sends.remove(&id) {
-                    let _ = waiter.send(result.map(|results| (results, (recall_handle, dedup))));
+                    sent.push((waiter, result.map(|results| (results, (recall_handle, dedup)))));
                 }
                 self.send_gate.notify();
             }

@@ -1,6 +1,8 @@
 //! The async producer API.
 
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use skylark_client_core::{
@@ -11,7 +13,7 @@ use skylark_core::time::Now;
 use skylark_core::wire::body::QueueData;
 use skylark_core::wire::body::placement::WRITE;
 use skylark_core::wire::codes::Code;
-use tokio::sync::oneshot;
+use tokio::sync::{SemaphorePermit, oneshot};
 
 use crate::admin::Admin;
 use crate::driver::{Handle, SendOutcome, Shared, seed};
@@ -24,14 +26,27 @@ pub struct Producer {
     group: Arc<str>,
 }
 
-/// An in-flight send. Dropping it cancels the send.
+/// An in-flight send, which resolves to its outcome. Dropping it earlier cancels the send.
 struct PendingSend<'s> {
     shared: &'s Arc<Shared>,
     id: SendId,
+    outcome: oneshot::Receiver<SendOutcome>,
+    _permit: Option<SemaphorePermit<'s>>,
+}
+
+impl Future for PendingSend<'_> {
+    type Output = SendOutcome;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<SendOutcome> {
+        Pin::new(&mut self.outcome).poll(cx).map(|outcome| outcome.unwrap_or_else(|_| Err(closed_error())))
+    }
 }
 
 impl Drop for PendingSend<'_> {
     fn drop(&mut self) {
+        if self.outcome.is_terminated() {
+            return;
+        }
         self.shared.with(|state, now| {
             if state.sends.remove(&self.id).is_some() {
                 state.machine.cancel(now, self.id);
@@ -56,7 +71,12 @@ impl Producer {
     /// See [`ErrorKind`]. After [`ErrorKind::Timeout`] or [`ErrorKind::Connect`], the message may or may not have been
     /// stored.
     pub async fn send(&self, message: OutgoingMessage) -> Result<SendResult, ClientError> {
-        self.send_with(message, &SendOptions::default()).await
+        // This does not call `send_one`. Each nested future holds another copy of the message, and with thousands of
+        // sends in flight, the size of the future decides how many of them fit in the CPU's cache.
+        let (accepted, permit) = (self.accept()?, self.permit().await);
+        let start = |machine: &mut Client, now| machine.send(now, &self.group, message, &SendOptions::default());
+        let pending = self.start_send(accepted, permit, start)?;
+        pending.await?.0.pop().ok_or_else(closed_error)
     }
 
     /// Like [`Self::send`], but with custom options.
@@ -297,19 +317,29 @@ impl Producer {
         accepted: AcceptedSend<'_>,
         start: impl FnOnce(&mut Client, Now) -> Result<SendId, ClientError>,
     ) -> SendOutcome {
-        // The semaphore is never closed.
-        let _permit = self.handle.send_permits.acquire().await;
-        let shared = &self.handle.shared;
-        let (waiter, outcome) = oneshot::channel();
+        self.start_send(accepted, self.permit().await, start)?.await
+    }
+
+    /// Waits until fewer than `max_sends` sends are in flight. The semaphore is never closed.
+    async fn permit(&self) -> Option<SemaphorePermit<'_>> {
+        self.handle.send_permits.acquire().await.ok()
+    }
+
+    fn start_send<'s>(
+        &'s self,
+        accepted: AcceptedSend<'_>,
+        permit: Option<SemaphorePermit<'s>>,
+        start: impl FnOnce(&mut Client, Now) -> Result<SendId, ClientError>,
+    ) -> Result<PendingSend<'s>, ClientError> {
+        let (shared, (waiter, outcome)) = (&self.handle.shared, oneshot::channel());
         let id = shared.with(|state, now| {
             let id = start(&mut state.machine, now)?;
             state.sends.insert(id, waiter);
             Ok::<_, ClientError>(id)
         })?;
-        let _pending = PendingSend { shared, id };
-        // From here on, a shutdown waits for the entry in `sends`, which is removed even if this future is not polled.
+        // From here on, a shutdown waits for the entry in `sends`, which is removed even if the future is not polled.
         drop(accepted);
-        outcome.await.unwrap_or_else(|_| Err(closed_error()))
+        Ok(PendingSend { shared, id, outcome, _permit: permit })
     }
 }
 

@@ -4,6 +4,7 @@
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
+use std::task::Poll;
 
 use skylark_core::ids::ConnId;
 use skylark_core::machine::{Machine, NoSlice};
@@ -20,15 +21,21 @@ const MAX_WRITE_FRAMES: usize = 64;
 const READ_BYTES: usize = 16 << 10;
 
 /// Writes `frames` until their sender is dropped, then shuts the socket down. Calls `on_drain` when bytes that had to
-/// wait are accepted.
+/// wait are accepted. If `expects_more` returns `true`, a write waits for the frames of the tasks that are ready to run.
 pub async fn write_all(
     mut socket: impl AsyncWrite + Unpin,
     mut frames: mpsc::UnboundedReceiver<Vec<u8>>,
     on_drain: impl Fn(),
+    expects_more: impl Fn() -> bool,
 ) {
     let mut batch = Vec::with_capacity(MAX_WRITE_FRAMES);
     let mut bytes = Vec::new();
     while frames.recv_many(&mut batch, MAX_WRITE_FRAMES).await > 0 {
+        if batch.len() < MAX_WRITE_FRAMES && expects_more() {
+            // Tokio runs a woken task next, so without a yield each send of a ready task would get its own write.
+            tokio::task::yield_now().await;
+            batch.extend(std::iter::from_fn(|| frames.try_recv().ok()).take(MAX_WRITE_FRAMES - batch.len()));
+        }
         let written = if let [frame] = &batch[..] {
             write_bytes(&mut socket, frame, &on_drain).await
         } else {
@@ -87,6 +94,7 @@ pub async fn read_all(
         buf.reserve(READ_BYTES);
         let start = buf.len();
         let Ok(1..) = socket.read_buf(&mut buf).await else { return };
+        let is_full = buf.len() == buf.capacity();
         let Some(len) = decode(&mut buf[start..]) else { return };
         buf.truncate(start + len);
         let Ok(used) = session.split(&mut buf) else { return };
@@ -95,7 +103,25 @@ pub async fn read_all(
         if buf.is_empty() && buf.capacity() > 16 * READ_BYTES {
             buf = Vec::new();
         }
+        if is_full && !session.is_empty() {
+            // The tasks that these frames have woken run while their data is in the CPU's cache. More of them would also
+            // overflow into Tokio's global queue, which is not fair.
+            run_ready_tasks().await;
+        }
     }
+}
+
+/// Continues after the tasks that are ready now. Tokio's `yield_now` lets only a fixed number of them run.
+async fn run_ready_tasks() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 /// Reports a read to `machine` and passes it the frames of `session`. Returns the encoded responses to the requests that
@@ -122,8 +148,44 @@ pub fn deliver(machine: &mut impl Machine, now: Now, conn: ConnId, session: &Ses
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
+    use std::sync::{Arc, Mutex};
+    use std::task::Context;
 
     use super::*;
+
+    /// A socket that records the length of each write.
+    #[derive(Clone, Default)]
+    struct Writes(Arc<Mutex<Vec<usize>>>);
+
+    impl AsyncWrite for Writes {
+        fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+            self.0.lock().expect("not poisoned").push(bytes.len());
+            Poll::Ready(Ok(bytes.len()))
+        }
+
+        fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+
+        fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn frames_of_tasks_that_are_ready_together_share_a_write() {
+        let (writes, (queue, frames)) = (Writes::default(), mpsc::unbounded_channel());
+        let writer = tokio::spawn(write_all(writes.clone(), frames, || (), || true));
+        tokio::spawn(async move {
+            for queue in vec![queue; 20] {
+                tokio::spawn(async move { queue.send(vec![0]) });
+            }
+        });
+        writer.await.expect("the writer ends");
+        // Tokio resumes a task that has yielded at a fixed interval, which can split the frames once.
+        let writes = writes.0.lock().expect("not poisoned");
+        assert!(writes.len() <= 2 && writes.iter().sum::<usize>() == 20, "{writes:?}");
+    }
 
     #[tokio::test]
     async fn only_writes_that_had_to_wait_count_as_progress() {

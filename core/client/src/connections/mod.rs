@@ -28,7 +28,7 @@ use super::error::{ClientError, ErrorKind};
 use super::timers::{Timer, Timers};
 use super::transfer::{Expiry, Progress, RequestTimeout};
 use super::{ClientConfig, Purpose};
-use crate::vec_map::VecMap;
+use crate::vec_map::{DequeMap, VecMap};
 
 /// Initial backoff after a failed dial, in ms. It doubles with each consecutive failure.
 const BACKOFF_MS: u64 = 500;
@@ -99,8 +99,8 @@ pub(super) struct Connections {
     by_address: VecMap<Arc<str>, Link>,
     dials: VecMap<LinkId, Arc<str>>,
     conns: VecMap<ConnId, Conn>,
-    /// The in-flight requests. They are boxed because the map is a sorted vector, which shifts entries on removal.
-    requests: VecMap<RequestId, Box<InFlightRequest>>,
+    /// The in-flight requests. They are boxed because the map shifts entries when a response arrives out of order.
+    requests: DequeMap<RequestId, Box<InFlightRequest>>,
     next_request: i32,
     next_link: u32,
     connect_timeout: u64,

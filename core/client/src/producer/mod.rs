@@ -39,7 +39,7 @@ use super::request_reply::REPLY_TO_CLIENT;
 use super::route_table::{CachedRoute, DEFAULT_QUEUES, DEFAULT_TOPIC};
 use super::timers::Timer;
 use super::{AssignId, Client, Purpose, Random, SendId};
-use crate::vec_map::{VecMap, VecSet};
+use crate::vec_map::{DequeMap, VecMap, VecSet};
 use lane::LaneStep;
 use order::LiteTarget;
 use select_queue::{FaultyBrokers, by_hash, select_by_key, select_queue, sharding_hash};
@@ -122,8 +122,8 @@ struct PendingSend {
 
 #[derive(Debug)]
 pub(super) struct Producers {
-    /// The pending sends. They are boxed because the map is a sorted vector, which shifts entries on removal.
-    sends: VecMap<SendId, Box<PendingSend>>,
+    /// The pending sends. They are boxed because the map shifts entries when a send completes out of order.
+    sends: DequeMap<SendId, Box<PendingSend>>,
     /// Total size of the bodies in `sends`, in bytes, excluding internal sends.
     bytes: usize,
     /// The number of internal sends in `sends`. They do not count toward the application's limits.
@@ -220,7 +220,7 @@ impl Producers {
     pub(super) fn new(config: &ClientConfig, random: &mut Random) -> Self {
         let ip = config.ip.unwrap_or_else(|| IpAddr::V4(Ipv4Addr::from_bits(random.next() as u32)));
         let keys = UniqueKeys::new(ip, config.pid, random.next() as u32, random.next() as u16);
-        let (sends, groups, cursors) = (VecMap::new(), VecSet::default(), VecMap::new());
+        let (sends, groups, cursors) = (DequeMap::default(), VecSet::default(), VecMap::new());
         Self {
             sends,
             bytes: 0,

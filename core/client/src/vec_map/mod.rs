@@ -4,10 +4,13 @@
 //! removal shift the later entries, so only appending the largest key is cheap. An `OrdMap` in its place adds 7 kB to the
 //! compressed client. The methods behave like those of `BTreeMap`.
 
+mod deque;
+
 use core::borrow::Borrow;
 use core::cmp::Ordering;
 use core::ops::Index;
 
+pub use deque::DequeMap;
 use skylark_core::prelude::*;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

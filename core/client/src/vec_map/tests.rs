@@ -1,4 +1,4 @@
-//! Compares [`VecMap`] with `BTreeMap`.
+//! Compares [`VecMap`] and [`DequeMap`] with `BTreeMap`.
 
 use alloc::collections::BTreeMap;
 
@@ -27,6 +27,21 @@ proptest! {
             prop_assert_eq!(map.contains_key(&key), model.contains_key(&key));
             prop_assert!(map.iter().eq(model.iter()));
             prop_assert_eq!(map.len(), model.len());
+        }
+    }
+
+    #[test]
+    fn deque_map_matches_btree_map(steps in proptest::collection::vec((any::<bool>(), 0_u16..20, any::<u8>()), 0..200)) {
+        let (mut map, mut model) = (DequeMap::default(), BTreeMap::new());
+        for (is_insert, key, value) in steps {
+            if is_insert {
+                map.insert(key, value);
+                model.insert(key, value);
+            } else {
+                prop_assert_eq!(map.remove(&key), model.remove(&key));
+            }
+            prop_assert!((0..20).all(|key| map.get(&key) == model.get(&key)));
+            prop_assert!(map.iter().eq(model.iter()));
         }
     }
 }

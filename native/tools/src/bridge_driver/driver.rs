@@ -241,7 +241,7 @@ impl Shared {
         closed: oneshot::Receiver<()>,
     ) {
         let on_drain = || self.with(|state, now| state.machine.handle_transfer(now, conn));
-        let mut writing = pin!(write_all(write, frames, on_drain));
+        let mut writing = pin!(write_all(write, frames, on_drain, || false));
         tokio::select! {
             () = &mut writing => return,
             _ = closed => {}

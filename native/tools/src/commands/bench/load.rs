@@ -17,6 +17,7 @@ use tokio::task::JoinSet;
 use super::Bench;
 use super::report::{Ending, Progress, Report};
 use super::resources::Resources;
+use super::threads::Threads;
 use crate::bench::Schedule;
 use crate::shutdown::ShutdownSignal;
 use crate::terminal::{CommandError, escape, pluralize};
@@ -33,16 +34,17 @@ const SCHEDULE_GRACE: Duration = Duration::from_secs(1);
 const MAX_OUTAGE: Duration = Duration::from_secs(30);
 
 /// The clients of a run.
-#[derive(Default)]
 pub(super) struct Load {
     clients: Vec<Client>,
     producers: Vec<Producer>,
     consumers: Vec<Consumer>,
+    threads: Threads,
 }
 
 /// The state that the tasks of a run share.
 struct Run {
     template: OutgoingMessage,
+    has_consumers: bool,
     start: Instant,
     /// The end of the warm-up.
     measure_from: Instant,
@@ -60,9 +62,15 @@ struct Run {
 }
 
 impl Load {
+    pub(super) fn new(options: &Bench) -> Result<Self, CommandError> {
+        let threads = Threads::start((options.producers + options.consumers) as usize)?;
+        Ok(Self { clients: Vec::new(), producers: Vec::new(), consumers: Vec::new(), threads })
+    }
+
     /// Connects all clients, and waits until the consumers receive new messages.
     pub(super) async fn prepare(&mut self, options: &Bench, resources: &Resources) -> Result<(), CommandError> {
-        self.clients = try_join_all((0..options.producers + options.consumers).map(|_| options.connect())).await?;
+        let numbers = 0..(options.producers + options.consumers) as usize;
+        self.clients = try_join_all(numbers.map(|number| self.threads.enter(number, options.connect()))).await?;
         let (producers, consumers) = self.clients.split_at(options.producers as usize);
         let deadline = Instant::now() + SETUP_TIMEOUT;
         let mut queues = Vec::new();
@@ -89,11 +97,11 @@ impl Load {
         let (size, brokers) = (pluralize(options.size, "byte"), pluralize(resources.broker_count(), "broker"));
         eprint_line!("sending messages of {size} to topic {} on {brokers}", escape::line(&resources.topic));
         let (mut senders, mut receivers) = (JoinSet::new(), JoinSet::new());
-        for consumer in self.consumers.drain(..) {
-            receivers.spawn(receive(run.clone(), consumer));
+        for (number, consumer) in (self.producers.len()..).zip(self.consumers.drain(..)) {
+            receivers.spawn_on(receive(run.clone(), consumer), self.threads.of(number));
         }
-        for producer in self.producers.iter().cycle().take(options.in_flight as usize) {
-            senders.spawn(send(run.clone(), producer.clone()));
+        for (number, producer) in self.producers.iter().enumerate().cycle().take(options.in_flight as usize) {
+            senders.spawn_on(send(run.clone(), producer.clone()), self.threads.of(number));
         }
         if let Some(schedule) = run.schedule {
             let run = run.clone();
@@ -192,7 +200,10 @@ fn pace(run: &Run, schedule: Schedule) {
 
 async fn send(run: Arc<Run>, producer: Producer) {
     while let Some(due) = run.next_due().await {
-        let message = run.template.clone().property(DUE_PROPERTY, (due - run.start).as_nanos().to_string());
+        let mut message = run.template.clone();
+        if run.has_consumers {
+            message = message.property(DUE_PROPERTY, ((due - run.start).as_nanos() as u64).to_string());
+        }
         let result = producer.send(message).await;
         let now = Instant::now();
         let measured = (due >= run.measure_from).then(|| (now - due, now - run.measure_from));
@@ -236,6 +247,7 @@ impl Run {
         let measure_from = start + options.warm_up;
         Self {
             template: OutgoingMessage::new(&resources.topic, body).tag(&resources.run_name),
+            has_consumers: options.consumers > 0,
             start,
             measure_from,
             end: options.time_limit().map(|limit| measure_from + limit),

@@ -8,6 +8,7 @@
 mod load;
 mod report;
 mod resources;
+mod threads;
 
 use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
@@ -146,7 +147,7 @@ impl Bench {
 
     /// Runs the load and prints the result.
     async fn measure(&self, resources: &Resources, stop: &mut ShutdownSignal) -> Result<(), CommandError> {
-        let mut load = Load::default();
+        let mut load = Load::new(self)?;
         let prepared = tokio::select! {
             prepared = load.prepare(self, resources) => prepared,
             () = stop.wait() => Err(interrupted_before_start()),
