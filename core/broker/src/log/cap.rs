@@ -2,11 +2,12 @@
 //!
 //! The log does not refuse appends at the limit, because replication and the broker's own records must continue. The
 //! send path calls [`Log::fits_cap`] first. Whenever the log exceeds the limit, or a send waits for space, retention
-//! runs at once.
+//! runs at once. Under a steady load, `headroom` runs it earlier.
 //!
 //! A bridge's sends have a second limit, which keeps the disk below the usage at which retention deletes unread messages.
 
 use super::Log;
+use super::headroom::Headroom;
 use skylark_core::ids::LogPos;
 use skylark_core::time::Instant;
 use skylark_store::{Capacity, Store};
@@ -37,6 +38,7 @@ pub struct Cap {
     last_attempt: Option<(LogPos, Instant)>,
     /// Whether a hold kept the last retention run from freeing the space that was needed.
     pub is_held: bool,
+    pub(super) headroom: Headroom,
 }
 
 impl Cap {
@@ -52,6 +54,7 @@ impl Cap {
             waiting_since: None,
             last_attempt: None,
             is_held: false,
+            headroom: Headroom::default(),
         };
         cap.set_kept_bytes(kept_bytes);
         cap
@@ -129,7 +132,7 @@ impl<S: Store, A> Log<S, A> {
 
     /// Returns the lowest log start with which a log that ends at `end` is within the limit. The newest segment is
     /// always retained.
-    fn start_for(&self, end: LogPos, limit: u64) -> LogPos {
+    pub(super) fn start_for(&self, end: LogPos, limit: u64) -> LogPos {
         let (excess, segment) = (end.0.saturating_sub(limit), self.segment_size());
         if limit == 0 || excess <= self.start().0 {
             return self.start();
@@ -173,8 +176,11 @@ impl<S: Store, A> Log<S, A> {
 
     /// Returns the time at which retention must run because of the limit.
     pub(super) fn cap_deadline(&self) -> Option<Instant> {
-        if self.cap.is_held || self.required_start() == self.start() {
+        if self.cap.is_held {
             return None;
+        }
+        if self.required_start() == self.start() {
+            return (self.cap.headroom.wanted_start > self.start()).then_some(Instant(0));
         }
         let failed_attempt = self.cap.last_attempt.filter(|(start, _)| *start == self.start());
         Some(failed_attempt.map_or(Instant(0), |(_, at)| at.plus_ms(RETRY_MS)))

@@ -15,6 +15,7 @@
 mod cap;
 mod corrupt_parts;
 mod flush;
+mod headroom;
 mod indexing;
 mod kept;
 mod light;

@@ -51,6 +51,8 @@ pub struct PlannedDeletion {
     pub for_usage: LogPos,
     /// Keeps the log within `maxLogBytes`.
     pub for_cap: LogPos,
+    /// Keeps sends from reaching `maxLogBytes`. No claim yields to this cause, and it is set only if there is no other.
+    pub for_headroom: LogPos,
     /// Makes the disk accept sends again.
     pub needed_to_send: LogPos,
     /// Makes a completely full disk accept any append.
@@ -66,7 +68,7 @@ pub struct PlannedDeletion {
 impl PlannedDeletion {
     /// Returns the start that satisfies every cause.
     pub fn target(&self) -> LogPos {
-        self.for_age.max(self.for_disk).max(self.for_cap)
+        self.for_age.max(self.for_disk).max(self.for_cap).max(self.for_headroom)
     }
 
     /// Returns the start that is needed to accept sends.
@@ -436,6 +438,7 @@ impl<S: Store, A> Log<S, A> {
             for_disk,
             for_usage,
             for_cap,
+            for_headroom: LogPos(0),
             needed_to_send,
             needed_to_append,
             excess,

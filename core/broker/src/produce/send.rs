@@ -179,7 +179,7 @@ impl<S: Store> Broker<S> {
             response.recall_handle = self.recall_handle(send.topic, due, unique_key).into();
         }
         self.park_ack(now, call, &stored.log, props.wait, Reply::Sent(response));
-        Ok(Amount { count: 1, bytes: stored.log.end.0 - stored.log.at.0 })
+        Ok(self.account_for(now, &stored.log, 1, props.has_times))
     }
 
     /// Appends a message to its destination queue. A delay-level, timer or half message is instead appended to the
@@ -357,7 +357,17 @@ impl<S: Store> Broker<S> {
         let response =
             SendResponse { dedup: first_outcome(send, &header), ..self.send_response(&stored, at, &destination, "") };
         self.park_ack(now, call, &stored, true, Reply::Sent(response));
-        Ok(Amount { count: count as u64, bytes: stored.end.0 - stored.at.0 })
+        Ok(self.account_for(now, &stored, count as u64, has_times))
+    }
+
+    /// Returns the amount that a send has stored, and keeps space free for the next ones. A transfer evicts nothing.
+    #[inline]
+    fn account_for(&mut self, now: Now, stored: &AppendResult, count: u64, is_transfer: bool) -> Amount {
+        let bytes = stored.end.0 - stored.at.0;
+        if !is_transfer {
+            self.log.keep_headroom(now.mono, bytes);
+        }
+        Amount { count, bytes }
     }
 
     /// Refuses a message with an invalid body size or an unsupported combination of flags and properties.

@@ -115,7 +115,12 @@ impl<S: Store> Broker<S> {
                 let Some(mut plan) = self.log.planned_deletion() else { break };
                 self.end_recovery_periods(now);
                 self.plan_erasure(now, &mut plan);
-                let plan = self.agree_on_deletion(plan);
+                let mut plan = self.agree_on_deletion(plan);
+                let wanted = self.log.take_headroom_request();
+                let keeps_history = !self.tables.topics.has_retentions() || self.replicas_can_keep();
+                if plan.target().max(plan.needed_to_send) <= self.log.start() && !self.is_slave() && keeps_history {
+                    plan.for_headroom = wanted;
+                }
                 self.new_run(plan).into()
             };
             let (stage, must_wait) = match self.run_stage(now, &mut run) {

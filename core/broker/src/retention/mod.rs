@@ -18,6 +18,7 @@
 //! - A held or deferred message is deleted only with `whenLogFull=dropOldest`, or on a replica whose disk is completely
 //!   full.
 //! - History is deleted early only if the broker would otherwise refuse sends, and can then accept them (DUR-13).
+//! - A run that precedes the need for space (`log::headroom`) overrides no claim.
 //! - The broker that decides to delete a claimed message reports the loss.
 //! - Nothing that ends a claim is refused at the limit: commits, a holding group's dead letters, and deliveries of
 //!   deferred messages.

@@ -184,7 +184,11 @@ impl<S: Store> Broker<S> {
         let ((mut shares, mut history), segment) = (self.divide_space(run), self.log.segment_size());
         let copied: u64 =
             shares.values().filter(|share| share.floor < run.limit && !share.is_blocking).map(|share| share.due).sum();
-        if run.limit > run.old_start.plus(segment) && (copied > segment || self.retention.missing_bytes > 0) {
+        if run.plan.for_headroom > run.old_start && (copied > segment / 2 || self.retention.missing_bytes > 0) {
+            // Only a send that waits can make history yield, and a copy of it would free too little.
+            (run.plan.for_headroom, run.limit) = (LogPos(0), run.old_start);
+            (shares, history) = self.divide_space(run);
+        } else if run.limit > run.old_start.plus(segment) && (copied > segment || self.retention.missing_bytes > 0) {
             (run.limit, run.is_partial) = (run.old_start.plus(segment), true);
             (shares, history) = self.divide_space(run);
         }

@@ -152,7 +152,7 @@ impl<S: Store> Broker<S> {
         // Moved lite messages keep their store times, so the log of their new home is not ordered by time.
         let cutoff = stored_at.filter(|_| !self.tables.topics.has_drain_topic()).unwrap_or(Unix(i64::MAX));
         let is_forced = has_groups && run.reason() == Reason::Forced;
-        let is_early = is_forced || has_groups && run.plan.for_cap > run.old_start;
+        let is_early = is_forced || has_groups && run.plan.for_cap.max(run.plan.for_headroom) > run.old_start;
         // A slave that deletes before its master can drop history, which a promotion must report.
         if is_deciding && !run.is_mirrored {
             self.list_histories(run);

@@ -322,6 +322,7 @@ mod tests {
             for_disk: start,
             for_usage: start,
             for_cap: cause(Reason::Cap),
+            for_headroom: start,
             needed_to_send: start,
             needed_to_append: start,
             excess: 1000,

@@ -106,6 +106,57 @@ fn the_cap_deletes_the_oldest_segments_before_a_send_would_exceed_it() {
     assert_eq!((refusal.code, world.min_max("T")), (Code::MESSAGE_ILLEGAL, (180, 219)));
 }
 
+/// Sends one message each `interval_ms`, and returns how many sends had to wait and the smallest size of the log.
+fn send_steadily(world: &mut World, count: usize, interval_ms: u64) -> (usize, u64) {
+    let (mut waits, mut smallest) = (0, u64::MAX);
+    for _ in 0..count {
+        waits += usize::from(!world.broker.log.fits_cap(BODY.len() + 1024));
+        world.send_large("T", 1);
+        world.advance(interval_ms);
+        smallest = smallest.min(world.broker.log.size());
+    }
+    (waits, smallest)
+}
+
+fn eight_segments() -> BrokerConfig {
+    BrokerConfig { max_log_bytes: 8 * MIB, ..BrokerConfig::default() }
+}
+
+#[test]
+fn a_full_log_deletes_about_a_second_before_sends_need_the_space() {
+    let mut world = World::new(eight_segments());
+    send_steadily(&mut world, 160, 10);
+    assert_eq!(world.first_segment(), 0, "a burst that fits is stored whole");
+    assert_eq!(send_steadily(&mut world, 1, 10).0, 1);
+    send_steadily(&mut world, 19, 200);
+    let (waits, smallest) = send_steadily(&mut world, 100, 200);
+    assert_eq!((waits, world.first_segment()), (0, 7));
+    assert!(smallest > 7 * MIB - 6 * BODY.len() as u64, "{smallest} bytes");
+    let (waits, smallest) = send_steadily(&mut world, 100, 1);
+    assert_eq!(waits, 0);
+    assert!(smallest > 6 * MIB, "{smallest} bytes");
+}
+
+#[test]
+fn unread_messages_and_history_yield_only_to_a_send_that_does_not_fit() {
+    for (when_log_full, attributes) in [
+        (WhenLogFull::Refuse, &[][..]),
+        (WhenLogFull::DropOldest, &[]),
+        (WhenLogFull::Refuse, &[("reserve.time", "720")]),
+    ] {
+        let mut world = World::with_topic(BrokerConfig { when_log_full, ..eight_segments() }, attributes);
+        if attributes.is_empty() {
+            world.request(Request::UpdateOffset { group: "G", queue: queue("T"), offset: 0, last_read: None });
+        }
+        for _ in 0..300 {
+            let (fits, min) = (world.broker.log.fits_cap(BODY.len() + 1024), world.min_max("T").0);
+            send_steadily(&mut world, 1, 50);
+            assert!(!fits || world.min_max("T").0 == min, "{when_log_full:?} {attributes:?}: lost offset {min} early");
+        }
+        assert!(world.min_max("T").0 > 100);
+    }
+}
+
 #[test]
 fn age_and_disk_usage_delete_no_uncommitted_message() {
     let mut world = World::new(holding(&["T", "later"]));
