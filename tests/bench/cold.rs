@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 use skylark_tests::{TempDir, wait_for};
@@ -33,13 +33,23 @@ fn measure(product: Product<'_>, args: &Args) -> Figures {
     server.fill(&topics, count * TOPICS);
     // This case comes first, because the kernel does not evict pages that a read has mapped.
     evict(server.dir());
-    let running = observe(&server, count, 0.0);
+    let running = observe(&server, Some(count), 0.0);
     let server = server.restart(evict);
     evict(server.dir());
-    let restarted = observe(&server, count, 0.0);
-    let warm = observe(&server, count, args.seconds);
+    let restarted = observe(&server, Some(count), 0.0);
+    // The first update of the evicted key index follows a second after the first send, and is not part of the warm case.
+    let settling = observe(&server, None, 2.5 * args.seconds);
+    let warm = observe(&server, Some(count), 15.0 * args.seconds);
+    let idle = observe(&server, None, 15.0 * args.seconds);
 
-    let mut figures = vec![("warm: drain, ms".into(), warm.ms), ("warm: p99, µs".into(), warm.p99_ms * 1e3)];
+    let mut figures = vec![("warm: drain, ms".into(), warm.ms)];
+    for (case, drain) in [("settling", &settling), ("warm", &warm), ("no reader", &idle)] {
+        figures.extend([
+            (format!("{case}: p99, µs"), drain.p99_ms * 1e3),
+            (format!("{case}: longest send, ms"), drain.longest.0.as_secs_f64() * 1e3),
+            (format!("{case}: longest send at, s"), drain.longest.1.as_secs_f64()),
+        ]);
+    }
     for (case, cold) in [("running", running), ("restarted", restarted)] {
         figures.extend([
             (format!("{case}: bytes read per byte"), cold.amplification),
@@ -71,16 +81,24 @@ struct Drain {
     amplification: f64,
     /// The bystander's send latency.
     p99_ms: f64,
+    /// The bystander's highest latency, and the time from the start at which that send was due.
+    longest: (Duration, Duration),
 }
 
-/// Drains the topic's `count` messages beside a bystander, and repeats that until `seconds` have passed.
-fn observe(server: &TopicServer, count: usize, seconds: f64) -> Drain {
+/// Drains the topic's `count` messages beside a bystander, and repeats that until `seconds` have passed. Without a count,
+/// only the bystander runs.
+fn observe(server: &TopicServer, count: Option<usize>, seconds: f64) -> Drain {
     let mut send = bystander(server);
     send();
     let (read_before, start, mut latencies) = (disk_bytes_read(server.pid()), Instant::now(), Latencies::default());
     let drain = if matches!(server, TopicServer::Nats(_)) { drain_stream } else { drain_queue };
+    let mut longest = (Duration::ZERO, Duration::ZERO);
     let (ms, delivered) = std::thread::scope(|scope| {
         let reader = scope.spawn(|| {
+            let Some(count) = count else {
+                std::thread::sleep(Duration::from_secs_f64(seconds));
+                return (0.0, 0);
+            };
             let (mut passes, mut bytes) = (0, 0);
             while passes == 0 || start.elapsed().as_secs_f64() < seconds {
                 (passes, bytes) = (passes + 1, bytes + drain(server.address(), count));
@@ -92,7 +110,9 @@ fn observe(server: &TopicServer, count: usize, seconds: f64) -> Drain {
         for number in 0.. {
             schedule.sleep_until_due(number);
             send();
-            latencies.record(schedule.due(number).elapsed());
+            let latency = schedule.due(number).elapsed();
+            latencies.record(latency);
+            longest = longest.max((latency, schedule.due(number) - start));
             if reader.is_finished() && schedule.due(number) >= *end.get_or_insert_with(Instant::now) {
                 break;
             }
@@ -100,7 +120,7 @@ fn observe(server: &TopicServer, count: usize, seconds: f64) -> Drain {
         reader.join().expect("the reader succeeds")
     });
     let amplification = (disk_bytes_read(server.pid()) - read_before) as f64 / delivered as f64;
-    Drain { ms, amplification, p99_ms: latencies.percentile_ms(99.0) }
+    Drain { ms, amplification, p99_ms: latencies.percentile_ms(99.0), longest }
 }
 
 /// Returns a function that sends one message and waits for its acknowledgment.
