@@ -25,6 +25,7 @@ mod grpc;
 mod http;
 mod inboxes;
 mod jobs;
+mod kafka;
 mod kept;
 mod latency;
 mod lite;
@@ -39,6 +40,7 @@ mod raft;
 mod replication;
 mod restart;
 mod subscribers;
+mod sustained;
 mod table;
 mod throughput;
 mod topics;
@@ -62,7 +64,8 @@ use skylark_tests::{Options, Server, TempDir};
 struct Args {
     /// Duration of each measurement, in seconds. The inboxes and fleet benchmarks take ten times as long, and NATS gets 15
     /// times as long for each phase of the lite benchmark and for connecting its subscribers. The grpc benchmark warms
-    /// up Apache RocketMQ for 20 times as long.
+    /// up Apache RocketMQ for 20 times as long. The sustained benchmark and the warm case of the cold benchmark take 15
+    /// times as long, and the sustained one has a log of as many GiB.
     #[arg(long, default_value_t = 2.0)]
     seconds: f64,
     /// Number of interleaved rounds. The median is reported.
@@ -95,16 +98,16 @@ struct Args {
     #[arg(long, default_value_t = 600, value_name = "SECONDS")]
     steady: u32,
     /// A second `skylark` binary to compare with in the send, connections, sync, routes, grpc, http, fan-out, cold,
-    /// cutover and kept benchmarks.
+    /// cutover, kept and sustained benchmarks.
     #[arg(long, value_name = "PROGRAM")]
     baseline: Option<PathBuf>,
-    /// Also measure Redis, NATS, Centrifugo and Apache RocketMQ, if they are installed.
+    /// Also measure Redis, NATS, Centrifugo, Kafka and Apache RocketMQ, if they are installed.
     #[arg(long)]
     peers: bool,
     /// Measure only the rows whose name contains this text, in the benchmarks that measure each row separately.
     #[arg(long, value_name = "TEXT")]
     only: Option<String>,
-    /// Benchmarks to run: send, connections, sync, routes, pull, append, start, restart, browser, raft, catch-up,
+    /// Benchmarks to run: sustained, send, connections, sync, routes, pull, append, start, restart, browser, raft, catch-up,
     /// lite, inboxes, bridge, fleet, grpc, dedup, front-door, delivery, fan-out, bystander, steady, catalog, jobs, http,
     /// cutover, cold, kept, kept-quiet, kept-start, kept-rooms, kept-keys, and copies, which measures the cost of replication
     /// (default: all).
@@ -188,7 +191,8 @@ const TARGETS: &[Target] = &[
 const NAMES: [&str; 6] = ["pull", "append", "start", "restart", "browser", "copies"];
 
 type Contenders = fn(&Args) -> Vec<table::Contender<'_>>;
-const COMPARISONS: [(&str, Contenders); 14] = [
+const COMPARISONS: [(&str, Contenders); 15] = [
+    ("sustained", sustained::contenders),
     ("http", http::contenders),
     ("jobs", jobs::contenders),
     ("delivery", delivery::delivery),

@@ -1,10 +1,10 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!--
   The official Java client as a peer of the tests: one program, built once per client version; Apache's broker as the
-  other user of a store directory; and Apache's mqadmin.
+  other user of a store directory; Apache's mqadmin; and Kafka, for a benchmark.
 
   Choose with a profile (-Pv4, -Pv5 or -Platest for the client, -Pcases4, -Pcases5 or -Pcaseslatest for what it does beyond
-  sends and pulls, -Pbroker, -Pproxy, -Ptools, -Plite, -Psoak). They never share a
+  sends and pulls, -Pbroker, -Pproxy, -Ptools, -Plite, -Psoak, -Pkafka). They never share a
   class path: each build has its own directory, ${skylark.build}, with classes/ and lib/. The tests run it with plain
   `java -cp classes:lib/*`.
 -->
@@ -20,6 +20,9 @@
     <maven.compiler.release>11</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <skylark.part>client</skylark.part>
+    <skylark.group>org.apache.rocketmq</skylark.group>
+    <skylark.artifact>rocketmq-${skylark.part}</skylark.artifact>
+    <skylark.version>${rocketmq.version}</skylark.version>
     <skylark.sources>main</skylark.sources>
     <skylark.build>${project.basedir}/../../target/java/${rocketmq.version}</skylark.build>
   </properties>
@@ -171,13 +174,30 @@
         <skylark.sources>soak</skylark.sources>
       </properties>
     </profile>
+    <profile>
+      <id>kafka</id>
+      <properties>
+        <maven.compiler.release>17</maven.compiler.release>
+        <skylark.group>org.apache.kafka</skylark.group>
+        <skylark.artifact>kafka_2.13</skylark.artifact>
+        <skylark.version>4.4.0</skylark.version>
+        <skylark.sources>kafka</skylark.sources>
+      </properties>
+      <dependencies>
+        <dependency>
+          <groupId>org.hdrhistogram</groupId>
+          <artifactId>HdrHistogram</artifactId>
+          <version>2.2.2</version>
+        </dependency>
+      </dependencies>
+    </profile>
   </profiles>
 
   <dependencies>
     <dependency>
-      <groupId>org.apache.rocketmq</groupId>
-      <artifactId>rocketmq-${skylark.part}</artifactId>
-      <version>${rocketmq.version}</version>
+      <groupId>${skylark.group}</groupId>
+      <artifactId>${skylark.artifact}</artifactId>
+      <version>${skylark.version}</version>
     </dependency>
   </dependencies>
 

@@ -45,6 +45,8 @@ pub enum Java {
     Acl5,
     /// The load of the Raft soak test, with client 5.3.3.
     Soak,
+    /// Kafka 4.4.0 and a load for it, as a peer of the sustained benchmark.
+    Kafka,
 }
 
 impl Java {
@@ -67,6 +69,7 @@ impl Java {
             Self::Acl4 => ("acl-4.9.8", "-Pacl4", "acl"),
             Self::Acl5 => ("acl-5.3.3", "-Pacl5", "acl"),
             Self::Soak => ("soak-5.3.3", "-Psoak", "soak"),
+            Self::Kafka => ("kafka-4.4.0", "-Pkafka", "kafka"),
         }
     }
 

@@ -51,7 +51,7 @@ pub(crate) struct Args {
     /// Another `skylark` binary to benchmark alongside this build, for comparison.
     #[arg(long, value_name = "PROGRAM")]
     baseline: Option<PathBuf>,
-    /// Also measure Redis, NATS, Centrifugo and Apache RocketMQ, if they are installed.
+    /// Also measure Redis, NATS, Centrifugo, Kafka and Apache RocketMQ, if they are installed.
     #[arg(long)]
     peers: bool,
     /// Measure only the rows whose name contains this text, in the benchmarks that measure each row separately.
