@@ -48,6 +48,7 @@ pub const REQUIRED: &[&str] = &[
     "disk full",
     "flush timed out",
     "frame split",
+    "frames combined in one write",
     "Raft group elected a new leader",
     "half message discarded",
     "link congested",

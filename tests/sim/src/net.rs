@@ -10,7 +10,7 @@ mod links;
 mod traffic;
 mod uplink;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 pub use links::LinkFaults;
 use skylark_core::ids::{Call, ConnAddrs, ConnId, LinkId};
@@ -73,8 +73,22 @@ impl World {
         self.partitions.iter().any(|(a, b)| has(a, from) && has(b, to)) || self.link_faults.is_partitioned(from, to)
     }
 
+    /// Runs `action`. If the plan combines sends, the frames for each connection then enter the network as one write,
+    /// so that a delay, a split or a reset affects them together.
+    pub fn combine_writes(&mut self, action: impl FnOnce(&mut Self)) {
+        self.combined_writes = (self.plan.cluster.combined == 1).then(BTreeMap::new);
+        action(self);
+        for (conn, bytes) in self.combined_writes.take().unwrap_or_default() {
+            self.write(conn, Some(bytes));
+        }
+    }
+
     /// Writes bytes to a connection. `None` closes the sending direction.
     pub fn write(&mut self, conn: ConnId, bytes: Option<Vec<u8>>) {
+        if let (Some(writes), Some(bytes)) = (&mut self.combined_writes, &bytes) {
+            self.coverage.hit_if(writes.contains_key(&conn), "frames combined in one write");
+            return writes.entry(conn).or_default().extend_from_slice(bytes);
+        }
         let Some(socket) = self.sockets.get_mut(&conn) else { return };
         socket.last_active_at = self.time;
         if socket.is_half_open {

@@ -88,6 +88,8 @@ shape! {
     body,
     /// Number of retries per send.
     retries,
+    /// If 1, a producer combines the sends of one step into one write for each connection, as the drivers do.
+    combined,
     /// Maximum network latency, in microseconds.
     latency,
     /// Maximum latency of a disk read or write, in microseconds. Other operations take up to ten times as long.
@@ -412,6 +414,7 @@ impl Plan {
             ordered: u64::from(Random::salted(seed, "ordered", 0).once_in(4)),
             body: [8, 40, 400, 4000][r.below(4) as usize],
             retries: r.below(3),
+            combined: u64::from(!has_large_messages && Random::salted(seed, "combined", 0).once_in(4)),
             latency: [200, 2_000, 50_000][r.below(3) as usize],
             disk: [100, 1_000, 20_000][r.below(3) as usize],
             work: [1, 100, 3_000][r.below(3) as usize],
@@ -451,7 +454,7 @@ impl Plan {
     /// faults.
     pub fn bench(seconds: u64) -> Self {
         let mut plan = Self::new(1, 0);
-        let text = "brokers 3 slaves 0 members 0 in_sync 0 namesrvs 1 producers 1 consumers 2 groups 1 poppers 0 topics 1 queues 4 sync 0 segment 256 flush 500 ordered 0 body 400 retries 2 latency 2000 disk 1000 work 1 prefetch 1000 nack 0 split 0 reset 0 clog 0 bandwidth 0 hostnames 0 wildcard 0 ntp 0 large_fragments 0";
+        let text = "brokers 3 slaves 0 members 0 in_sync 0 namesrvs 1 producers 1 consumers 2 groups 1 poppers 0 topics 1 queues 4 sync 0 segment 256 flush 500 ordered 0 body 400 retries 2 combined 0 latency 2000 disk 1000 work 1 prefetch 1000 nack 0 split 0 reset 0 clog 0 bandwidth 0 hostnames 0 wildcard 0 ntp 0 large_fragments 0";
         plan.cluster.apply_settings(text);
         plan.cluster.seconds = seconds;
         let send = |i| Step { at: 40_000 + i * 100, kind: StepKind::Send, a: 0, b: 1, c: 0 };

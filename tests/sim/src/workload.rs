@@ -178,10 +178,12 @@ impl World {
             let batch: Vec<_> = (0..count).map(|_| self.new_message(topic, SendFlags(0))).collect();
             self.submit_send(node, batch, &options, true);
         } else {
-            for _ in 0..count {
-                let message = self.new_message(topic, flags);
-                self.submit_send(node, vec![message], &options, false);
-            }
+            self.combine_writes(|world| {
+                for _ in 0..count {
+                    let message = world.new_message(topic, flags);
+                    world.submit_send(node, vec![message], &options, false);
+                }
+            });
         }
     }
 

@@ -157,6 +157,8 @@ pub struct World {
     pub next_message: u64,
     /// The body size of each large message in bytes, by message number.
     pub large_bodies: BTreeMap<u64, u64>,
+    /// The bytes that [`World::combine_writes`] has collected for each connection, while it runs.
+    pub combined_writes: Option<BTreeMap<ConnId, Vec<u8>>>,
     pub requests: Requests,
     pub edges: Edges,
     pub catalog: CatalogRun,
@@ -215,6 +217,7 @@ impl World {
             violation: None,
             next_message: 1,
             large_bodies: BTreeMap::new(),
+            combined_writes: None,
             requests: Requests::default(),
             edges: Edges::default(),
             catalog: CatalogRun::new(&plan),
