@@ -134,7 +134,7 @@ export function EditDialog(props: {
       any((before, after) => before.perm & ~after.perm & READ) && s().blocksConsumers,
       any((before, after) => unread(after) > unread(before)) && s().unreadWrites,
       any((before, after) => isOrdered(after) && before.writeQueues !== after.writeQueues) && s().movesKeys,
-      ...planWarnings.latest.map((warning) => warning.replace(/^warning: /, "")),
+      ...planWarnings.latest.map((warning) => warning.replace(/^warning: (.)/, (_, first) => first.toUpperCase())),
     ].filter((warning) => warning !== false);
   };
 
