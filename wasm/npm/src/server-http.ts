@@ -67,6 +67,7 @@ class Exchange {
   #input: ReadableStreamDefaultReader<Uint8Array> | undefined;
   #output: ReadableStreamDefaultController<Uint8Array> | undefined;
   #onDrained: (() => void) | undefined;
+  #readTimer: ReturnType<typeof setTimeout> | undefined;
 
   constructor(request: Request, url: URL, resolve: (response: Response) => void, open: Set<Exchange>) {
     this.isPrivate =
@@ -88,18 +89,23 @@ class Exchange {
     this.task = api.serve(this);
   }
 
-  async read(): Promise<Uint8Array | undefined> {
-    this.#input ??= this.#request.body?.getReader();
-    const chunk = (await this.#input?.read())?.value;
-    if (chunk !== undefined && chunk.BYTES_PER_ELEMENT !== 1) throw new TypeError("the body is not a stream of bytes");
-    return chunk;
+  async read(timeoutMs: number): Promise<void> {
+    this.#readTimer = setTimeout(() => this.task?.failed(true), timeoutMs);
+    try {
+      this.#input ??= this.#request.body?.getReader();
+      const chunk = (await this.#input?.read())?.value;
+      if (chunk === undefined || chunk.BYTES_PER_ELEMENT === 1) this.task?.received(chunk);
+      else this.task?.failed(false);
+    } catch {
+      this.task?.failed(false);
+    } finally {
+      clearTimeout(this.#readTimer);
+    }
   }
 
   respond(status: number, lines: string, text: string | undefined): void {
-    const headers = Array.from(lines.matchAll(/(.+)\n(.*)/g), ([, name = "", value = ""]): [string, string] => [
-      name,
-      value,
-    ]);
+    const [fields, headers] = [lines.split("\n"), [] as [string, string][]];
+    for (let i = 1; i < fields.length; i += 2) headers.push([fields[i - 1] ?? "", fields[i] ?? ""]);
     this.#resolve?.(new Response(text === undefined ? this.#openOutput() : text || null, { status, headers }));
     this.#resolve = undefined;
   }
@@ -133,11 +139,12 @@ class Exchange {
   readonly end = (): void => {
     if (!this.#open.delete(this)) return;
     this.#request.signal.removeEventListener("abort", this.end);
+    clearTimeout(this.#readTimer);
     this.task?.free();
     this.#resolve?.(closed());
     this.#onDrained?.();
     this.#output?.close();
-    this.#resolve = this.#output = undefined;
+    this.task = this.#resolve = this.#output = undefined;
   };
 }
 

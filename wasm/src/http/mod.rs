@@ -5,16 +5,15 @@ mod budget;
 mod host;
 
 use std::cell::RefCell;
-use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::{AbortHandle, Either, abortable, select};
-use gloo_timers::future::sleep;
+use futures::channel::oneshot;
+use futures::future::{AbortHandle, abortable};
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode, header};
-use js_sys::{Promise, Uint8Array};
+use js_sys::Promise;
 use skylark_core::auth::{AccessControl, Principal, Token};
 use skylark_core::ids::ConnAddrs;
 use skylark_core::time::Unix;
@@ -40,9 +39,10 @@ extern "C" {
     fn head(this: &Exchange) -> String;
     #[wasm_bindgen(method, getter, js_name = isPrivate)]
     fn is_private(this: &Exchange) -> bool;
-    /// Resolves with the next chunk of the request's body, or with `undefined`.
+    /// Reads the next chunk of the request's body, and passes the result to the [`HttpTask`]. A promise and a timer would
+    /// need three closures for each chunk, which the garbage collector must track.
     #[wasm_bindgen(method)]
-    fn read(this: &Exchange) -> Promise;
+    fn read(this: &Exchange, timeout_ms: f64);
     /// `headers` has the format of `head`. Without `body`, calls of `write` follow.
     #[wasm_bindgen(method)]
     fn respond(this: &Exchange, status: u16, headers: &str, body: Option<&str>);
@@ -69,11 +69,31 @@ struct Api {
 
 /// A request in progress. Freeing it cancels the request.
 #[wasm_bindgen]
-pub struct HttpTask(AbortHandle);
+pub struct HttpTask {
+    handle: AbortHandle,
+    reader: Rc<Reader>,
+}
+
+/// The receiver of the result of [`Exchange::read`].
+type Reader = RefCell<Option<oneshot::Sender<Result<Option<Bytes>, UploadError>>>>;
+
+#[wasm_bindgen]
+impl HttpTask {
+    /// Completes a read with a chunk, or with the end of the body.
+    pub fn received(&self, chunk: Option<Vec<u8>>) {
+        _ = self.reader.take().map(|reader| reader.send(Ok(chunk.map(Bytes::from))));
+    }
+
+    /// Completes a read with an error.
+    pub fn failed(&self, is_timeout: bool) {
+        let error = if is_timeout { UploadError::Silent } else { UploadError::Broken };
+        _ = self.reader.take().map(|reader| reader.send(Err(error)));
+    }
+}
 
 impl Drop for HttpTask {
     fn drop(&mut self) {
-        self.0.abort();
+        self.handle.abort();
     }
 }
 
@@ -94,10 +114,11 @@ impl HttpApi {
 impl HttpApi {
     /// Starts to serve a request. No method of `exchange` is called before this returns.
     pub fn serve(&self, exchange: Exchange) -> HttpTask {
-        let (task, handle) =
-            abortable(Box::pin(Call { api: Rc::clone(&self.0), exchange, share: RefCell::default() }.run()));
+        let reader = Rc::default();
+        let call = Call { api: Rc::clone(&self.0), exchange, reader: Rc::clone(&reader), share: RefCell::default() };
+        let (task, handle) = abortable(Box::pin(call.run()));
         spawn_local(async { _ = task.await });
-        HttpTask(handle)
+        HttpTask { handle, reader }
     }
 
     /// Ends all streams and long polls.
@@ -110,6 +131,7 @@ impl HttpApi {
 struct Call {
     api: Rc<Api>,
     exchange: Exchange,
+    reader: Rc<Reader>,
     /// Set if the caller has a token.
     share: RefCell<Option<Share>>,
 }
@@ -156,7 +178,7 @@ impl Call {
         let caller = Caller::authenticate(self, self.api.addrs.peer.ip(), &parts.headers).await?;
         let share = self.share.take().map_or_else(|| self.api.budget.admit(None), Ok)?;
         let host = Host { api: Rc::clone(&self.api), caller, share: Rc::new(share) };
-        skylark_http::serve(&host, request, RequestBody { exchange: &self.exchange, declared_len }).await
+        skylark_http::serve(&host, request, RequestBody { call: self, declared_len }).await
     }
 }
 
@@ -211,7 +233,7 @@ fn parse_head(head: &str) -> Result<Parts, ApiError> {
 }
 
 struct RequestBody<'a> {
-    exchange: &'a Exchange,
+    call: &'a Call,
     declared_len: Option<u64>,
 }
 
@@ -221,11 +243,9 @@ impl Upload for RequestBody<'_> {
     }
 
     async fn next(&mut self) -> Result<Option<Bytes>, UploadError> {
-        match select(JsFuture::from(self.exchange.read()), pin!(sleep(upload::SILENCE))).await {
-            Either::Left((Ok(chunk), _)) if chunk.is_undefined() => Ok(None),
-            Either::Left((Ok(chunk), _)) => Ok(Some(chunk.unchecked_into::<Uint8Array>().to_vec().into())),
-            Either::Left((Err(_), _)) => Err(UploadError::Broken),
-            Either::Right(_) => Err(UploadError::Silent),
-        }
+        let (sender, result) = oneshot::channel();
+        self.call.reader.replace(Some(sender));
+        self.call.exchange.read(upload::SILENCE.as_secs_f64() * 1e3);
+        result.await.unwrap_or(Err(UploadError::Broken))
     }
 }

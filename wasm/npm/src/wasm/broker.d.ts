@@ -118,6 +118,8 @@ export interface HttpApi {
 }
 
 export interface HttpTask {
+  received(chunk: Uint8Array | undefined): void;
+  failed(isTimeout: boolean): void;
   /** Cancels the request. */
   free(): void;
 }
