@@ -120,6 +120,16 @@ fn two_masters() {
     assert!(result["send"]["latencyMs"]["max"].as_f64() > Some(400.0), "{result}");
     assert!(result["endToEnd"].is_null(), "{result}");
 
+    // An interrupted run counts the sends that a frozen broker has not answered.
+    let line = "bench --topic orders --rate 20 --duration 10m --in-flight 3 --consumers 0 --timeout 5m";
+    let mut bench = Running::start(namesrv, line);
+    bench.wait_for_progress("p99");
+    b.set_paused(true);
+    bench.wait_for_progress(" 0 msg/s");
+    let frozen = bench.interrupt();
+    b.set_paused(false);
+    assert!(frozen.stdout.contains("0 errors and 3 unanswered sends"), "{frozen:?}");
+
     let mut bench = Running::start(namesrv, "bench --rate 20 --duration 1m --consumers 0");
     bench.wait_for_progress("sending");
     b.kill();

@@ -58,6 +58,8 @@ struct Run {
     taken: AtomicU64,
     /// The number of measured messages that senders have taken.
     measured: AtomicU64,
+    /// The number of sends that wait for their results.
+    in_flight: AtomicU64,
     report: Mutex<Report>,
 }
 
@@ -124,7 +126,7 @@ impl Load {
         run.permits.close();
         tokio::join!(senders.shutdown(), receivers.shutdown());
         let mut report = std::mem::take(&mut *run.report());
-        report.ending = ending;
+        (report.ending, report.unanswered) = (ending, run.in_flight.load(Ordering::Relaxed));
         report
     }
 
@@ -204,7 +206,9 @@ async fn send(run: Arc<Run>, producer: Producer) {
         if run.has_consumers {
             message = message.property(DUE_PROPERTY, ((due - run.start).as_nanos() as u64).to_string());
         }
+        run.in_flight.fetch_add(1, Ordering::Relaxed);
         let result = producer.send(message).await;
+        run.in_flight.fetch_sub(1, Ordering::Relaxed);
         let now = Instant::now();
         let measured = (due >= run.measure_from).then(|| (now - due, now - run.measure_from));
         match result {
@@ -256,6 +260,7 @@ impl Run {
             permits: Semaphore::new(0),
             taken: AtomicU64::new(0),
             measured: AtomicU64::new(0),
+            in_flight: AtomicU64::new(0),
             report,
         }
     }

@@ -79,8 +79,8 @@ pub struct Bench {
     /// topic, so no application may use it.
     #[arg(long, short, value_name = "GROUP", requires = "topic")]
     group: Option<String>,
-    /// Time after which a send fails, up to 10m. Also the time to wait for the next outstanding message after the last
-    /// send.
+    /// Time after which a send fails, up to 10m. A send behind 16 KiB or more of unconfirmed data gets up to 131s more.
+    /// Also the time to wait for the next outstanding message after the last send.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = |text: &str| parse_duration(text, 1..=600_000, "1ms to 10m"))]
     timeout: Duration,
     /// Print the result as one line of JSON.

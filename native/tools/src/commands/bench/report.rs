@@ -33,6 +33,8 @@ pub(super) struct Report {
     pub failing: Option<(Instant, Instant)>,
     /// The number of scheduled messages that were still waiting for their turn when the time ran out.
     pub unsent: u64,
+    /// The number of sends that had no result when the run ended early.
+    pub unanswered: u64,
     /// The number of stored messages that the consumers did not receive in time.
     pub missing: u64,
     pub ending: Ending,
@@ -192,7 +194,11 @@ impl Report {
         print_line("");
         let ending = if self.ending == Ending::Interrupted { "Interrupted after" } else { "Sent for" };
         let errors = pluralize(self.error_count(), "error");
-        print_line(&format!("{ending} {:.1} s with {errors}", self.sent.elapsed.as_secs_f64()));
+        let unanswered = match self.unanswered {
+            0 => String::new(),
+            count => format!(" and {}", pluralize(count, "unanswered send")),
+        };
+        print_line(&format!("{ending} {:.1} s with {errors}{unanswered}", self.sent.elapsed.as_secs_f64()));
         if !self.errors.is_empty() {
             let mut table = Table::new(&["OPERATION", "ERROR", "COUNT", "FIRST MESSAGE"]);
             for ((operation, kind), (count, message)) in &self.errors {
@@ -224,6 +230,7 @@ impl Report {
             "endToEnd": (options.consumers > 0).then(|| self.received.to_json(options.size)),
             "errors": errors.collect::<Value>(),
             "unsent": self.unsent,
+            "unanswered": self.unanswered,
             "missing": self.missing,
         })
     }

@@ -185,9 +185,10 @@ impl Resources {
         if failures.is_empty() {
             return Ok(());
         }
-        let name = &self.run_name;
+        let Self { run_name: name, namesrvs, .. } = &self;
         let kinds = self.temporary_topic().map(|_| "topic").into_iter().chain(group.map(|_| "group"));
-        let commands: Vec<String> = kinds.map(|kind| format!("`skylark {kind} delete {name}`")).collect();
+        let commands: Vec<String> =
+            kinds.map(|kind| format!("`skylark {kind} delete {name} -n '{namesrvs}'`")).collect();
         Err(CommandError::Failed(escape::line(&format!(
             "cannot clean up on {}; finish the cleanup with {}",
             failures.join(", and on "),
