@@ -36,6 +36,8 @@ pub struct Mirror {
     download: Download,
     /// The part that was stored last, until it is known to be intact or the source has been told that it is not.
     stored: Option<PartId>,
+    /// The time until which the round's end waits for a repair. The end can reopen the store, which forgets corruption.
+    repair_deadline: Instant,
     /// The time of the request that has no usable response yet.
     requested_at: Option<Instant>,
 }
@@ -75,6 +77,7 @@ impl Mirror {
                 }
             }
             if let Some(part) = self.stored.take().filter(|part| log.kept().corrupt.contains_key(part)) {
+                self.repair_deadline = now.plus_ms(RETRY_MS);
                 return Some(Transfer::Verify { part });
             }
             let Some(round) = &mut self.round else { break Transfer::List { digest: log.kept().digest() } };
@@ -85,6 +88,9 @@ impl Mirror {
                     }
                     self.stored = round.missing.pop();
                     log.put_parts([(part, mem::take(&mut self.download.received))].into());
+                }
+                None if now < self.repair_deadline && log.kept().corrupt.values().any(|it| !it.is_skipped) => {
+                    return None;
                 }
                 None if round.replaced.is_empty() => {
                     (self.start, self.round) = (round.start, None);
