@@ -365,7 +365,7 @@ impl Client {
         for group in self.groups_of(topic) {
             self.report_consumer_error(group, topic, error);
             if error.kind == ErrorKind::NoRoute {
-                self.announce_filter(now, group, topic);
+                self.announce_member(now, group, topic);
             }
             // A producer that starts at the same time may be about to create the topic.
             let is_overdue = |sub: &TopicSubscription| {
@@ -389,15 +389,20 @@ impl Client {
         }
     }
 
-    /// Keeps the first member that finds a missing topic from skipping the messages of the others. A member with a filter
-    /// joins its group on the brokers that a send can create the topic on. If there are none, it will start late.
-    fn announce_filter(&mut self, now: Now, id: GroupId, topic: &str) {
+    /// Joins a group on the brokers that a send can create a missing topic on.
+    ///
+    /// A member with a filter does so to keep the first member that finds the topic from skipping its messages. If there
+    /// are no such brokers, it will start late. A worker does so to let `skylark status` report the topic, because it
+    /// has no retry topic that leads it to a broker.
+    fn announce_member(&mut self, now: Now, id: GroupId, topic: &str) {
         let Some(group) = self.consumers.groups.get_mut(&id).filter(|group| !group.broadcast) else { return };
-        let Some(sub) = group.subs.get_mut(topic).filter(|sub| !matches!(sub.options.tags.trim(), "" | "*")) else {
+        let Some(sub) = group.subs.get_mut(topic) else { return };
+        let has_filter = !matches!(sub.options.tags.trim(), "" | "*");
+        if !has_filter && (sub.handling.lease.is_none() || sub.lite.is_some()) {
             return;
-        };
+        }
         let default = self.routes.topic(DEFAULT_TOPIC);
-        if default.has_response && default.read.is_empty() {
+        if has_filter && default.has_response && default.read.is_empty() {
             sub.starts_at = now.mono.plus_ms(2 * MISSING_ROUTE_MS + 1000);
         }
         self.refresh_route_throttled(now, DEFAULT_TOPIC);
