@@ -55,8 +55,8 @@ pub(crate) fn contenders(args: &Args) -> Vec<Contender<'_>> {
         let systems: Vec<_> = names.into_iter().map(start).collect();
         for (consumers, readers) in [(0, "no consumer"), (1, "one consumer")] {
             for shape in SHAPES {
-                for (name, system) in systems.iter().cloned() {
-                    let name = format!("{topology}, {readers}, {}, {name}", shape.name);
+                for (name, system) in &systems {
+                    let (name, system) = (format!("{topology}, {readers}, {}, {name}", shape.name), Rc::clone(system));
                     all.push(contender(name, move || system.measure(shape, consumers, args.seconds)));
                 }
             }

@@ -192,25 +192,27 @@ fn commands_warn_about_side_effects() {
 
 #[test]
 fn consumer_status_reports_subscription_conflict() {
+    const HEART_BEAT: i32 = 34;
     let tmp = TempDir::new();
     let server = Server::start(&tmp, &Options::default());
     stdout_of(&["topic", "create", "T", "-n", &server.namesrv], b"");
-    let mut consumers = ["a", "b"].map(|tags| {
-        let mut command = Command::new(binary());
-        command.args(["consume", "T", "--group", "G", "--tags", tags, "-n", &server.namesrv]);
-        command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("run skylark")
+    // Apache's pull consumers cannot leave messages to another filter.
+    let _consumers = ["a", "b"].map(|tags| {
+        let subscription = serde_json::json!({ "topic": "T", "subString": tags, "tagsSet": [tags] });
+        let consumer = serde_json::json!({
+            "groupName": "G", "consumeType": "CONSUME_PASSIVELY", "messageModel": "CLUSTERING",
+            "subscriptionDataSet": [subscription, { "topic": "%RETRY%G", "subString": "*" }],
+        });
+        let (mut conn, heartbeat) =
+            (server.connect(), serde_json::json!({ "clientID": tags, "consumerDataSet": [consumer] }));
+        assert_eq!(conn.call(HEART_BEAT, &[], heartbeat.to_string().as_bytes()).expect("a response").code, 0);
+        conn
     });
-    let result = std::panic::catch_unwind(|| {
-        wait_for("the conflict warning", Duration::from_secs(20), || {
-            let output = run(&["admin", "consumerStatus", "-g", "G", "-n", &server.namesrv], b"");
-            let stderr = String::from_utf8(output.stderr).expect("UTF-8 text");
-            stderr.contains("subscription conflict").then_some(stderr)
-        })
+    let stderr = wait_for("the conflict warning", Duration::from_secs(20), || {
+        let output = run(&["admin", "consumerStatus", "-g", "G", "-n", &server.namesrv], b"");
+        let stderr = String::from_utf8(output.stderr).expect("UTF-8 text");
+        stderr.contains("subscription conflict").then_some(stderr)
     });
-    for consumer in &mut consumers {
-        drop((consumer.kill(), consumer.wait()));
-    }
-    let stderr = result.expect("the conflict is reported");
     assert!(stderr.contains("subscribes to T: a") && stderr.contains("subscribes to T: b"), "{stderr}");
 }
 

@@ -96,7 +96,7 @@ fn empty_import_of_a_dry_run_needs_no_space() {
     let dir = TempDir::new();
     let server = start(&dir, &["--segment-size=1M", "--max-message-size=256K", "--max-log-bytes=4M"]);
     let mut conn = server.connect();
-    for _ in 0..35 {
+    for _ in 0..39 {
         conn.send("clicks", 0, "", &vec![1; 100_000]).expect("a response").expect("a stored message");
     }
     let mut import = |records: &[u8]| conn.call(IMPORT_RECORDS, &[("source", "migrate")], records).expect("a response");

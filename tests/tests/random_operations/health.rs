@@ -105,7 +105,10 @@ impl Trial {
         eventually(|| {
             let outputs = TOPICS.map(|topic| fs::read_to_string(self.servers.dir.join(topic)).unwrap_or_default());
             let lines = outputs.iter().flat_map(|output| output.lines());
-            let found = lines.filter_map(|line| Some(line.split_once(char::is_whitespace)?.1.trim())).collect();
+            // A line has the position, the tag in brackets if there is one, and the body.
+            let bodies =
+                lines.filter_map(|line| line.split_once("] ").or_else(|| line.split_once(char::is_whitespace)));
+            let found = bodies.map(|(_, body)| body.trim()).collect();
             self.load.ledger().check_history(end, &found, self.features.retention)
         });
     }

@@ -85,7 +85,7 @@ export async function wrong(one: Client): Promise<void> {
   for await (const message of one.consumer("t", { group: "g" })) message.offset = BigInt(offset);
 }
 
-export async function applyImported(operator: import("skylark-mq/admin").Operator): Promise<void> {
+export async function applyImported(operator: import("../../../target/npm/skylark-mq/commands.js").Operator): Promise<void> {
   const imported = { topics: { rooms: { type: "LITE", queues: 1 } }, users: { web: { allow: { "Topic:rooms": ["Sub"] } } } };
   await operator.apply(imported);
   // @ts-expect-error: `queues` is a number
