@@ -12,7 +12,7 @@ use crate::log::Watermark;
 use crate::tables::recent_topics::LARGE_TABLE;
 use crate::{Broker, HandlerResult};
 
-/// Maximum number of responses that wait for a save of the offset table.
+/// The number of responses that wait for a save of the offset table at which jobs no longer wait.
 const MAX_SAVE_WAITERS: usize = 256;
 
 impl<S: Store> Broker<S> {
@@ -60,9 +60,20 @@ impl<S: Store> Broker<S> {
         reply: Reply<S::LogSlice>,
         is_suspect: bool,
     ) -> HandlerResult<S::LogSlice> {
+        if is_suspect && self.config.is_embedded && self.save_waiters.len() < MAX_SAVE_WAITERS {
+            return self.reply_when_offsets_are_durable(call, reply);
+        }
+        self.reply_when_committed(call, reply)
+    }
+
+    /// Defers a response until the offset table is saved or, in a Raft group, until its changes are committed.
+    pub(crate) fn reply_when_offsets_are_durable(
+        &mut self,
+        call: Call,
+        reply: Reply<S::LogSlice>,
+    ) -> HandlerResult<S::LogSlice> {
         // A store over its quota may save nothing until its messages are consumed.
-        let can_wait = || self.save_waiters.len() < MAX_SAVE_WAITERS && !self.log.store().is_over_quota();
-        if is_suspect && self.config.is_embedded && can_wait() {
+        if !self.is_raft_node() && !self.log.store().is_over_quota() {
             self.sync_table_versions();
             let version = self.writer.version(Table::ConsumerOffsets);
             if version > self.writer.saved_version(Table::ConsumerOffsets) {
@@ -74,7 +85,7 @@ impl<S: Store> Broker<S> {
         self.reply_when_committed(call, reply)
     }
 
-    /// Sends the responses that have waited for a write of the offset table. After a failed write, their jobs run unsaved.
+    /// Sends the responses that have waited for a write of the offset table. A failed write releases them too.
     pub(crate) fn release_saved_jobs(&mut self, succeeded: bool) {
         let saved = self.writer.saved_version(Table::ConsumerOffsets);
         for waiter in core::mem::take(&mut self.save_waiters) {

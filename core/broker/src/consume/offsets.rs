@@ -111,7 +111,13 @@ impl<S: Store> Broker<S> {
         let committed = match &source {
             Source::Queue(key, id) if self.is_puller(call.conn, group) && !self.is_slave() => {
                 self.note_puller(call.conn, group, (*key, *id));
-                self.tables.offsets.pull_start(group, queue.topic, *id)
+                let start = self.tables.offsets.pull_start(group, queue.topic, *id);
+                // The member keeps its position if this broker crashes, and would then commit past a popped message that
+                // the broker has forgotten.
+                if let Some(start) = start.filter(|start| !call.oneway && self.follows_pops(group, queue, *start)) {
+                    return self.reply_when_offsets_are_durable(call, Reply::Offset(start));
+                }
+                start
             }
             Source::Queue(_, id) => self.tables.offsets.get(group, queue.topic, *id),
             Source::Light(name) => self.tables.offsets.light.get(group, name).map(|position| position.offset as i64),
@@ -131,6 +137,12 @@ impl<S: Store> Broker<S> {
             None if zero_if_none => self.run_search(OffsetSearch::new(call, source, SearchKind::InitialOffset)),
             None => Err(self.offset_not_found(&source)),
         }
+    }
+
+    /// Returns whether a popped message below `start` may be in flight, or may have moved to the retry topic.
+    fn follows_pops(&self, group: &str, queue: QueueRef<'_>, start: i64) -> bool {
+        self.tables.offsets.get(group, queue.topic, queue.queue_id as u32) != Some(start)
+            || self.tables.topics.get(&self.pop_retry_topic(group, queue.topic)).is_some()
     }
 
     /// Claims or releases a queue; see `clients::claims`. A claim holds only while its holder is a member of the group.
