@@ -1,7 +1,7 @@
 //! Runs every pair of member kinds in one consumer group, with equal and different filters and topics (JOB-4).
 //!
 //! Three programs host the members. Each reads lines of `KIND GROUP TOPIC TAG`, and prints `ready`, `ran GROUP BODY` and
-//! `warned GROUP`. If `SKYLARK_OLD_NPM` names the directory of an earlier package, its consumers and workers take part too.
+//! `warned GROUP`. If `SKYLARK_OLD_NPM` names the directory of an earlier package, its consumers and workers participate too.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Write as _};

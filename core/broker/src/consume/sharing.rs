@@ -41,7 +41,7 @@ pub(super) struct Share<L> {
 /// The unclaimed messages below the batch's `next` that a filter wants, and whether more follow.
 type Claimed<L> = (PullBatch<L>, bool);
 
-/// What happens to an unclaimed message at its check.
+/// The outcome of the check of an unclaimed message.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unclaimed {
     Waits,

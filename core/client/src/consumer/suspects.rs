@@ -4,7 +4,7 @@
 //!
 //! Invariants:
 //! - A suspect starts only after its broker has confirmed whether it runs alone.
-//! - No other job of the consumer starts while the broker believes that one runs alone.
+//! - No other job of the consumer starts while the broker has one marked as running alone.
 
 use skylark_core::prelude::*;
 use skylark_core::record::failure::ISOLATE_AFTER;
