@@ -6,6 +6,7 @@ import { template } from "../../dom.ts";
 import { defineStrings } from "../../i18n/strings.ts";
 import { Notice } from "../../ui/display.tsx";
 import { createTitle } from "../../ui/page.tsx";
+import { MOVED } from "./moved.ts";
 import "./manual.css";
 
 const PAGES = import.meta.glob<string>(["../../../../docs/**/*.md", "../../../../*.md"], { import: "default" });
@@ -22,13 +23,11 @@ async function load(name: string): Promise<HTMLElement | null> {
 }
 
 export default function ManualView(): JSX.Element {
-  const [page] = createResource(() => route().item ?? CONTENTS, load);
+  const target = (): string[] => MOVED[route().item ?? ""]?.split("#") ?? [route().item ?? CONTENTS];
+  const [page] = createResource(() => target()[0], load);
+  const heading = (section = ""): Element | null | undefined => page()?.querySelector(`#manual-${CSS.escape(section)}`);
   createTitle(() => [page()?.querySelector("h1")?.textContent]);
-  createEffect(() =>
-    page()
-      ?.querySelector(`#manual-${CSS.escape(route().section ?? "")}`)
-      ?.scrollIntoView(),
-  );
+  createEffect(() => (heading(route().section) ?? heading(target()[1]))?.scrollIntoView());
   return (
     <div class="view">
       <Show when={route().item}>
