@@ -1,7 +1,8 @@
 // Prepares a script for the sandbox. Browsers report no line for a syntax error in an imported module, so acorn does.
 
 import { type AnyNode, getLineInfo, parse } from "acorn";
-import { type CompiledScript, MARK_LINE, MODULES } from "./protocol.ts";
+import { MODULES } from "./environment.ts";
+import { type CompiledScript, MARK_LINE } from "./protocol.ts";
 
 export class CompileError extends Error {
   readonly line: number;

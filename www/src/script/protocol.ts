@@ -1,9 +1,8 @@
 // The messages between the page and a script's sandbox. The page must not trust those that it receives.
 
 import type { Mode, NodeAction, NodeState } from "../data/demo-nodes.ts";
+import type { ModuleName } from "./environment.ts";
 
-export const MODULES = ["skylark-mq", "skylark-mq/tab", "skylark-mq/typed", "skylark-mq/history"] as const;
-export type ModuleName = (typeof MODULES)[number];
 /** The global function that records the line of each `await`, because an asynchronous error's stack lacks it. */
 export const MARK_LINE = "__markLine";
 export const MAX_LINE_LENGTH = 2_000;
@@ -15,6 +14,8 @@ export interface StartMessage {
   /** The source of sandbox/worker.ts. */
   readonly runtime: string;
   readonly wasm: ArrayBuffer;
+  /** Present if the script imports skylark-mq/admin. */
+  readonly adminWasm: ArrayBuffer | undefined;
   readonly script: CompiledScript;
   readonly mode: Mode;
   readonly nodes: readonly NodeState[];

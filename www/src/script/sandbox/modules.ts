@@ -1,10 +1,12 @@
 // The modules that a script imports. They are the package's own, except that every address leads to the demo cluster.
 
 import * as skylark from "skylark-mq";
+import * as admin from "skylark-mq/admin";
 import * as history from "skylark-mq/history";
 import * as typed from "skylark-mq/typed";
 import type { NodeAction, NodeState } from "../../data/demo-nodes.ts";
-import type { FromScript, ModuleName, StartMessage, ToScript } from "../protocol.ts";
+import type { ModuleName } from "../environment.ts";
+import type { FromScript, StartMessage, ToScript } from "../protocol.ts";
 
 /** On a slow device, the first requests wait while all nodes compile their code. */
 const TIMEOUT_MS = 10_000;
@@ -17,14 +19,23 @@ export interface Modules {
 }
 
 export function createModules(start: StartMessage, wasm: WebAssembly.Module, post: Post): Modules {
-  const connect = async (options?: skylark.ConnectOptions): Promise<skylark.Client> => {
+  const openPort = (): MessagePort => {
     const { port1, port2 } = new MessageChannel();
-    const close = (): void => port1.postMessage("closed");
     post({ kind: "connect" }, [port2]);
-    const connecting = skylark.connect(port1, { timeout: TIMEOUT_MS, ...options, wasm });
+    return port1;
+  };
+  const connect = async (options?: skylark.ConnectOptions): Promise<skylark.Client> => {
+    const port = openPort();
+    const close = (): void => port.postMessage("closed");
+    const connecting = skylark.connect(port, { timeout: TIMEOUT_MS, ...options, wasm });
     connecting.then((client) => client.closed).then(close, close);
     return connecting;
   };
+  const openCommands: typeof admin.openCommands = async (_, options) =>
+    admin.openCommands(openPort(), {
+      ...options,
+      wasm: start.adminWasm && (await WebAssembly.compile(start.adminWasm)),
+    });
 
   const waiters: ((error: string) => void)[] = [];
   const act = ({ address }: NodeState, action: NodeAction): Promise<void> =>
@@ -61,6 +72,7 @@ export function createModules(start: StartMessage, wasm: WebAssembly.Module, pos
     return {
       ...(preset === "single" ? nodes[0] : { brokers, nameServers: nodes.filter(({ role }) => role === "namesrv") }),
       connect: (options?: skylark.ConnectOptions) => clients[clients.push(connect(options)) - 1],
+      port: openPort,
       close: async (): Promise<void> => void (await Promise.allSettled(clients.map(async (it) => (await it).close()))),
     };
   };
@@ -69,6 +81,7 @@ export function createModules(start: StartMessage, wasm: WebAssembly.Module, pos
     byName: {
       "skylark-mq": { ...skylark, connect: (_: unknown, options?: skylark.ConnectOptions) => connect(options) },
       "skylark-mq/tab": { startTabCluster },
+      "skylark-mq/admin": { ...admin, openCommands },
       "skylark-mq/typed": typed,
       "skylark-mq/history": history,
     },
