@@ -56,7 +56,7 @@ test("the printed address works for a NameServer and a broker that were started 
   const { page, faults } = await during(t, openConsole(set.browser, namesrv));
   await brokerIsUp(page, broker);
   await page.locator('[data-testid="status"] [data-tone="good"]').waitFor();
-  assert.match(await page.getByTestId("cluster-selector").innerText(), /This server/);
+  assert.match(await page.getByTestId("server-menu").innerText(), /This server/);
   assert.deepEqual(faults, []);
 });
 
@@ -75,7 +75,7 @@ test("a copied URL opens in a second tab, and never contains the token (SEC-11)"
   assert.deepEqual(await page.evaluate(() => localStorage.getItem("skylark.token")), set.server.token);
   assert.deepEqual(faults, []);
 
-  await page.getByTestId("cluster-selector").click();
+  await page.getByTestId("server-menu").click();
   await page.getByTestId("forget-token").click();
   await Promise.all([status(page, "token"), status(second, "token")]);
 });
@@ -83,7 +83,7 @@ test("a copied URL opens in a second tab, and never contains the token (SEC-11)"
 test("without a token, the page says where to get one, takes a pasted URL, and offers the demo", async (t) => {
   const { page, faults } = await during(t, openPage(set.browser, set.server.playground.split("#")[0]));
   const screen = page.getByTestId("connection-screen");
-  assert.match(await screen.innerText(), /skylark up.* prints a URL with an access token.*Try the demo cluster/s);
+  assert.match(await screen.innerText(), /skylark up.* prints a URL with an access token.*Open the playground/s);
   await assertAccessible(page, "token screen");
   assert.deepEqual(faults, []);
 
@@ -130,7 +130,7 @@ test("a broker with users asks for a sign-in through the relay, and the keys are
 
   const stored = [await context.storageState({ indexedDB: true }), await page.evaluate(() => ({ ...sessionStorage }))];
   assert.ok(!JSON.stringify([stored, page.url()]).includes("correct-horse"));
-  await page.getByTestId("cluster-selector").click();
+  await page.getByTestId("server-menu").click();
   await page.getByTestId("sign-out").click();
   await page.getByTestId("sign-in-notice").waitFor();
 });

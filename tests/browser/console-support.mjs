@@ -16,9 +16,13 @@ export async function openConsole(browser, server, route = {}, options = {}) {
   return opened;
 }
 
-/** Goes to a route without reloading the page. */
+/** Goes to a route without reloading the page. Like the page's links, it stays on the demo cluster if that is shown. */
 export function goTo(page, route) {
-  return page.evaluate((fragment) => location.assign(`#${fragment}`), `${new URLSearchParams(route)}`);
+  return page.evaluate((route) => {
+    const mode = new URLSearchParams(location.hash.slice(1)).get("mode");
+    const staysOnDemo = mode && !["lab", "learn", "manual"].includes(route.place);
+    location.assign(`#${new URLSearchParams({ ...route, ...(staysOnDemo && { mode: route.mode ?? mode }) })}`);
+  }, route);
 }
 
 /** Returns the table row with this ID. */
@@ -60,10 +64,11 @@ export async function assertAccessible(page, label) {
   assert.deepEqual(problems, [], label);
 }
 
-/** Switches the console to the "server" or the "tab" cluster, and waits until it is connected. */
+/** Opens the Overview of the "server" or the "tab" cluster, and waits until it is connected. */
 export async function chooseCluster(page, choice) {
-  await page.getByTestId("cluster-selector").click();
-  await page.getByTestId(`cluster-${choice}`).click();
+  if (choice === "server") await page.getByTestId("open-server").click();
+  else await goTo(page, { place: "overview", mode: "single" });
+  await page.getByTestId(choice === "server" ? "server-menu" : "demo-bar").waitFor();
   await live(page);
 }
 

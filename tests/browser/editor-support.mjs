@@ -39,7 +39,9 @@ export function editorOf(page) {
       (fragment) =>
         new Promise((resolve) => {
           addEventListener("hashchange", () => resolve());
-          location.assign(`#${fragment}`);
+          // Like the page's links, stay on the demo cluster.
+          const mode = /&mode=\w+/.exec(location.hash)?.[0] ?? "";
+          location.assign(`#${fragment}${/&mode=|^place=(lab|learn|manual)/.test(fragment) ? "" : mode}`);
         }),
       fragment,
     );

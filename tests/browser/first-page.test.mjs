@@ -15,10 +15,10 @@ test("the first page sends a message and shows it, on the server and in a tab cl
   t.after(() => browser.close());
   const page = await openPlayground(browser);
   for (const cluster of ["server", "tab"]) {
-    await click(page, `[data-testid="cluster-${cluster}"]`);
-    await waitForText(page, '[data-testid="cluster-selector"]', cluster === "tab" ? /Demo cluster/ : /This server/);
+    const mode = cluster === "tab" ? "&mode=single" : "";
+    await page.evaluate((mode) => location.assign(`#place=topics&action=send${mode}`), mode);
+    await waitForText(page, "#root", cluster === "tab" ? /Demo cluster/ : /This server/);
     await waitForText(page, '[data-testid="status"][data-state="live"]', /./);
-    await page.evaluate(() => location.assign("#place=topics&action=send"));
     await waitForText(page, '[role="dialog"] [data-testid="submit"]', /./);
     await fill(page, '[data-testid="send-topic"]', cluster);
     await fill(page, '[data-testid="send-body"]', `sent to the ${cluster}`);

@@ -40,8 +40,8 @@ test("one-way messages are stored although their client closes at once", async (
 test("the playground works through a gateway", async () => {
   const { page, faults, close } = await openConsole(browser, gateway, { place: "cluster" });
   await row(page, server.broker).getByText("Up", { exact: true }).waitFor();
-  await page.getByTestId("cluster-selector").click();
-  assert.match(await page.getByTestId("cluster-server").innerText(), new RegExp(`^Gateway\\s+skylark gateway at ${gateway.address}$`));
+  await page.getByTestId("server-menu").click();
+  assert.match(await page.getByTestId("server-address").innerText(), new RegExp(`^skylark gateway at ${gateway.address}$`));
   assert.deepEqual(faults, []);
   await close();
 });

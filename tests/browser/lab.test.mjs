@@ -252,7 +252,7 @@ test("a wipe after the slave has caught up loses nothing, and the run survives a
   await report.waitFor();
   const acked = await count("acked");
   assert.equal(await count("lost"), 0);
-  await page.getByTestId("place-learn").click();
+  await page.getByTestId("entry-learn").click();
   await page.getByTestId("lab").waitFor({ state: "detached" });
   await page.getByTestId("place-lab").click();
   await report.waitFor();

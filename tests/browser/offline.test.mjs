@@ -23,12 +23,12 @@ test("after the first visit the page needs no server for a cluster in its tab, t
   await context.setOffline(true);
   await page.reload();
   // The page remembers that this origin has a server, so it does not present itself as a static site.
-  assert.match(await page.getByTestId("connection-screen").innerText(), /Cannot reach .*Try the demo cluster/s);
+  assert.match(await page.getByTestId("connection-screen").innerText(), /Cannot reach .*Open the playground/s);
+  await page.getByTestId("open-playground").first().click();
   await page.getByTestId("place-lab").click();
   await page.getByTestId("lab-map").waitFor();
   await goTo(page, { place: "learn", lesson: "raft" });
   await page.locator('main[data-view="learn"]').getByTestId("lab-map").waitFor();
-  await page.getByTestId("place-overview").click();
   await chooseCluster(page, "tab");
   await page.getByTestId("stat-brokers").waitFor();
   await goTo(page, { place: "editor" });

@@ -32,10 +32,9 @@ for (const [hostname, hasFallback] of [
     await live(page);
     await page.reload();
     await page.getByTestId("stat-brokers").waitFor();
-    await page.getByTestId("cluster-selector").click();
-    await page.getByTestId("cluster-tab").waitFor();
-    assert.equal(await page.getByTestId("cluster-server").count(), 0);
-    await page.keyboard.press("Escape");
+    assert.equal(new URL(page.url()).hash, "#place=overview&mode=single");
+    assert.equal(await page.getByTestId("open-server").count(), 0);
+    await page.getByTestId("entry-learn").click();
     await page.getByTestId("place-lab").click();
     await page.locator("[data-node]").first().waitFor();
     assert.deepEqual({ unknown: site.unknown, faults }, { unknown: [], faults: [] });

@@ -63,8 +63,8 @@ test("the demo cluster works without a network or a server", async (t) => {
 test("the demo cluster keeps its messages across a switch to the server, a reload and a second tab", async (t) => {
   const { page, context } = await openDemo(t, set.server);
   await sendInPage(page, { topic: "stays", body: "persisted" });
-  await goTo(page, { place: "topics" });
   await chooseCluster(page, "server");
+  await goTo(page, { place: "topics" });
   await page.getByTestId("empty").waitFor();
   await chooseCluster(page, "tab");
   await hasMessage(page, "stays", "persisted");

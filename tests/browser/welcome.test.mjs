@@ -92,16 +92,18 @@ test("killing the leader repeatedly elects a new one each time and loses nothing
   await page.getByTestId("lab-quorum").getByText("Quorum: 3 of 3").waitFor();
 });
 
-test("exploring the console opens the map of a cluster in the tab", async (t) => {
+test("the first page explains the four roles before any Raft term, and lists the lessons", async (t) => {
   const { page } = await openSite(t);
-  await page.getByTestId("welcome-explore").click();
-  await page.getByRole("heading", { name: "Live map", level: 1 }).waitFor();
-  await page.getByTestId("map").getByRole("link", { name: "demo-shipping" }).waitFor();
+  await page.getByTestId("lesson-storage").waitFor();
+  const text = await page.locator("main").innerText();
+  const beforeRaft = text.slice(0, text.search(/raft|leader|follower|quorum/i));
+  assert.match(beforeRaft, /Producer\n.*Broker\n.*Consumer\n.*NameServer\n/s);
+  assert.deepEqual(await page.locator("header nav a").allInnerTexts(), ["Learn", "Build", "Manual"]);
 });
 
 test("the manual opens from the first screen, and its links lead to pages and sections", async (t) => {
   const { page } = await openSite(t);
-  await page.getByRole("link", { name: "Read the manual." }).click();
+  await page.getByTestId("entry-manual").click();
   await page.locator('.manual a[href$="grow"]').click();
   await page.getByRole("heading", { name: "Grow a cluster" }).waitFor();
   await assertAccessible(page);

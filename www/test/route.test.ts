@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
-import { formatRoute, parseRoute } from "../src/data/route-format.ts";
+import { formatRoute, isPlayground, parseRoute } from "../src/data/route-format.ts";
 import { commandLine, quote } from "../src/data/shell.ts";
 
 test("the URLs of earlier releases lead to the views that replaced theirs", () => {
@@ -16,6 +16,13 @@ test("the URLs of earlier releases lead to the views that replaced theirs", () =
     command: "topicStatus",
     flags: "topic=a",
   });
+});
+
+test("only a console URL without a deployment shows the server's cluster", () => {
+  for (const fragment of ["", "#place=map&topic=a", "#topic=a", "#place=clients", "#place=topics&mode="])
+    assert.ok(!isPlayground(parseRoute(fragment)), fragment);
+  for (const place of ["editor", "storage", "lab", "learn", "learn&lesson=storage", "welcome", "manual", "map&mode=x"])
+    assert.ok(isPlayground(parseRoute(`#place=${place}`)), place);
 });
 
 test("a route survives its URL, whatever its values contain", () => {

@@ -2,6 +2,7 @@
 
 import { createContext, onCleanup, useContext } from "solid-js";
 import { createDemo, type Demo } from "./demo.ts";
+import { followRoute } from "./demo-route.ts";
 import { createMonitor, type Monitor } from "./monitor/index.ts";
 import { createSession, type Session } from "./session.ts";
 
@@ -14,6 +15,7 @@ export interface Cluster {
 export function createCluster(): Cluster {
   const session = createSession();
   onCleanup(session.close);
+  followRoute(session);
   return { session, monitor: createMonitor(session), demo: createDemo(session) };
 }
 

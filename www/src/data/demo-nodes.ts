@@ -8,6 +8,16 @@ export type Mode = (typeof MODES)[number];
 
 export const parseMode = (text: string | null | undefined): Mode | undefined => MODES.find((mode) => mode === text);
 
+/** The topic that shows how six queues spread over three masters. */
+export const SPREAD_TOPIC = "orders";
+
+/** Returns the route parameters that select a mode in a view with the map. */
+export const modeRoute = (mode: Mode): Record<string, string | undefined> => ({
+  mode,
+  topic: mode === "masters" ? SPREAD_TOPIC : undefined,
+  group: undefined,
+});
+
 export interface NodeState {
   readonly address: string;
   readonly running: boolean;

@@ -1,10 +1,7 @@
 // Starts and stops the sample traffic. It runs in the page, and continues after a reload of the same tab.
 
 import { type Accessor, createEffect, createSignal, onCleanup } from "solid-js";
-import type { Mode } from "./demo-nodes.ts";
-import { navigate } from "./route.ts";
 import { describe, type Session } from "./session.ts";
-import { savedMode } from "./tab.ts";
 
 export interface Demo {
   readonly isRunning: Accessor<boolean>;
@@ -12,10 +9,6 @@ export interface Demo {
   readonly error: Accessor<string>;
   start(): void;
   stop(): void;
-  /** Switches to the cluster in the browser, starts the sample traffic there, and opens the map. */
-  explore(): void;
-  /** Switches to the cluster in the browser. A first visit gets a Raft group, like the one on the welcome screen. */
-  open(mode?: Mode): void;
 }
 
 const KEY = "skylark.sampleTraffic";
@@ -44,20 +37,5 @@ export function createDemo(session: Session): Demo {
       .then(({ runSampleTraffic }) => runSampleTraffic(client, stop.signal))
       .then(finish, finish);
   });
-  const open = (mode = savedMode() ?? (session.tab.state() ? "single" : "raft")): void => {
-    if (mode !== session.tab.mode()) session.keep(session.tab.wanted(), mode);
-    session.choose("tab");
-  };
-  return {
-    open,
-    isRunning,
-    error,
-    start: () => aim(session.choice()),
-    stop: () => aim(""),
-    explore() {
-      open();
-      aim("tab");
-      navigate({ place: "map" });
-    },
-  };
+  return { isRunning, error, start: () => aim(session.choice()), stop: () => aim("") };
 }

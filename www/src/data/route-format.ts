@@ -24,6 +24,8 @@ export type Place = (typeof PLACES)[number] | "home";
 /** A view and its parameters. An undefined or empty parameter is left out of the URL. */
 export interface Route {
   readonly place: Place;
+  /** The demo cluster's deployment. Without it, a view of the console shows the server's cluster. */
+  readonly mode?: string | undefined;
   readonly topic?: string | undefined;
   /** The open consumer group, broker, edge or user. */
   readonly item?: string | undefined;
@@ -52,6 +54,16 @@ export function formatRoute({ place, ...parameters }: Route): string {
   const fragment = new URLSearchParams(place === "home" ? {} : { place });
   for (const [name, value] of Object.entries(parameters)) if (value) fragment.set(name, value);
   return `#${fragment}`;
+}
+
+/** Returns whether a route shows a cluster. The other routes show the manual, or run on the simulator. */
+export function showsCluster({ place, lesson }: Route): boolean {
+  return place === "learn" ? lesson === "storage" : !["lab", "manual", "welcome"].includes(place);
+}
+
+/** Returns whether a route belongs to the playground, even if a server with a console serves the page. */
+export function isPlayground(route: Route): boolean {
+  return route.mode !== undefined || ["learn", "editor", "storage"].includes(route.place) || !showsCluster(route);
 }
 
 export const topicRoute = (topic: string, tab?: string): Route => ({ place: "topics", topic, tab });

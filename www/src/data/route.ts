@@ -1,7 +1,7 @@
 // Routing. The URL's fragment holds the whole view state, so every view can be shared, reloaded and reached with Back.
 
 import { createSignal } from "solid-js";
-import { formatRoute, parseRoute, type Route } from "./route-format.ts";
+import { formatRoute, parseRoute, type Route, showsCluster } from "./route-format.ts";
 
 export { brokerRoute, groupRoute, type Place, type Route, topicRoute } from "./route-format.ts";
 
@@ -18,12 +18,19 @@ addEventListener("hashchange", refresh);
 /** The current route. */
 export const route: () => Route = current;
 
-/** Returns the URL fragment of a route. */
-export const href: (to: Route) => string = formatRoute;
+const [linkMode, setMode] = createSignal<string>();
+
+/** Makes links lead to this deployment of the demo cluster, or to the server if `mode` is undefined. */
+export const setLinkMode: (mode: string | undefined) => void = setMode;
+
+/** Returns the URL fragment of a route. The link stays on the current cluster, unless `to` has the key `mode`. */
+export function href(to: Route): string {
+  return formatRoute(showsCluster(to) && !("mode" in to) ? { ...to, mode: linkMode() } : to);
+}
 
 /** Goes to a route and adds an entry to the browser's history. */
 export function navigate(to: Route): void {
-  if (formatRoute(to) !== location.hash) history.pushState(null, "", formatRoute(to));
+  if (href(to) !== location.hash) history.pushState(null, "", href(to));
   refresh();
 }
 

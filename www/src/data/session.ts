@@ -3,7 +3,7 @@
 import { type Client, ConnectionError, connect } from "skylark-mq";
 import type { Commands, PartialResult } from "skylark-mq/admin";
 import type { Persist } from "skylark-mq/tab";
-import { type Accessor, batch, createMemo, createSignal } from "solid-js";
+import { type Accessor, batch, createComputed, createMemo, createSignal, on } from "solid-js";
 import { assumedServer, type Host, probeHost, rememberedHost, rememberHost, STATIC_HOST } from "./connection/host.ts";
 import { type Credentials, isAuthenticationError, ServerAccess } from "./connection/server.ts";
 import {
@@ -15,6 +15,8 @@ import {
   takeTokenFromUrl,
 } from "./connection/token.ts";
 import type { Mode } from "./demo-nodes.ts";
+import { route } from "./route.ts";
+import { isPlayground } from "./route-format.ts";
 import { createTab, type Tab } from "./tab.ts";
 
 /** The cluster behind the page's server, or the one in the browser. */
@@ -38,9 +40,8 @@ export interface Session {
   readonly host: Accessor<Host | null>;
   /** Whether a Skylark server serves the page. If not, the choice is always "tab". Null until that is known. */
   readonly hasServer: Accessor<boolean | null>;
-  /** Also notifies when the data in the browser is erased or replaced, because that makes it another cluster. */
+  /** The URL decides. Also notifies when the data in the browser is erased or replaced, which makes it another cluster. */
   readonly choice: Accessor<Choice>;
-  choose(choice: Choice): void;
   readonly status: Accessor<Status>;
   /** The open client, or null. Each reconnection replaces it. */
   readonly client: Accessor<Client | null>;
@@ -71,7 +72,6 @@ export interface Session {
   close(): void;
 }
 
-const CHOICE_KEY = "skylark.cluster";
 const FIRST_DELAY_MS = 1_000;
 const MAX_DELAY_MS = 15_000;
 /** The time for which a new connection waits for its routes, so that a frozen broker does not hold up the console. */
@@ -86,14 +86,11 @@ export function createSession(): Session {
   takeTokenFromUrl();
   const tab = createTab();
   const [host, setHost] = createSignal(rememberedHost());
-  const [preferred, setPreferred] = createSignal<Choice>(
-    sessionStorage.getItem(CHOICE_KEY) === "tab" ? "tab" : "server",
-  );
   const [status, setStatus] = createSignal<Status>({ kind: "connecting" });
   const [client, setClient] = createSignal<Client | null>(null);
   const [credentials, setCredentials] = createSignal<Credentials | null>(null);
   const [trackReplacement, notifyReplacement] = createSignal(undefined, { equals: false });
-  const chosen = createMemo((): Choice => (host()?.kind === "static" ? "tab" : preferred()));
+  const chosen = createMemo((): Choice => (host()?.kind === "static" || isPlayground(route()) ? "tab" : "server"));
   const choice = (): Choice => {
     trackReplacement();
     return chosen();
@@ -104,7 +101,7 @@ export function createSession(): Session {
   /** The open client, and the function that ends its use. */
   let current: { readonly client: Client; end(reason: unknown): void } | null = null;
 
-  /** Finds out what serves the page, and restarts if that changes the choice. Returns null if the host is down. */
+  /** Finds out what serves the page. Returns null if the host is down. */
   async function detectHost(): Promise<Host | null> {
     const [token] = storedTokens();
     const probed = await probeHost();
@@ -114,11 +111,7 @@ export function createSession(): Session {
       found = assumedServer();
     }
     if (probed !== null) rememberHost(found);
-    const before = choice();
-    batch(() => {
-      if (JSON.stringify(found) !== JSON.stringify(host())) setHost(found);
-      if (choice() !== before) restart();
-    });
+    if (JSON.stringify(found) !== JSON.stringify(host())) setHost(found);
     return probed && found;
   }
 
@@ -266,21 +259,13 @@ export function createSession(): Session {
     ({ key, newValue }) => key === TOKEN_KEY && newValue !== access?.token && restartServer(),
     listeners,
   );
-  restart();
+  createComputed(on(chosen, restart));
   if (choice() === "tab") void detectHost();
 
   return {
     host,
     hasServer: () => (host() === null ? null : host()?.kind !== "static"),
     choice,
-    choose(which) {
-      sessionStorage.setItem(CHOICE_KEY, which);
-      const before = choice();
-      batch(() => {
-        setPreferred(which);
-        if (choice() !== before) restart();
-      });
-    },
     status,
     client,
     namesrv: () => (choice() === "server" && host()?.kind === "namesrv" ? location.host : null),

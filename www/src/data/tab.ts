@@ -5,6 +5,7 @@
 
 import { type Accessor, batch, createSignal } from "solid-js";
 import type { BrokerEvent, Persist, TabBrokers, TabCluster, TabEvent } from "skylark-mq/tab";
+import { lockDemo } from "./demo-lock.ts";
 import { actOnNode, type Mode, type NodeAction, type NodeState, nodeStates, parseMode } from "./demo-nodes.ts";
 
 export interface TabState {
@@ -29,6 +30,8 @@ export interface Tab {
   readonly nodes: Accessor<readonly NodeState[]>;
   /** The last problem that a broker reported, or "". */
   readonly trouble: Accessor<string>;
+  /** While another tab runs this deployment, the function that moves it to this tab. */
+  readonly takeOver: Accessor<(() => void) | null>;
   act(address: string, action: NodeAction): Promise<void>;
   /** Allows the cluster to start. Until a view needs it, its download would only delay the first screen. */
   activate(): void;
@@ -61,6 +64,8 @@ export function createTab(): Tab {
   const [mode, setMode] = createSignal(savedMode() ?? "single");
   const [nodes, setNodes] = createSignal<readonly NodeState[]>([]);
   const [trouble, setTrouble] = createSignal("");
+  const [takeOver, setTakeOver] = createSignal<(() => void) | null>(null);
+  let lock = new AbortController();
   let activate = (): void => undefined;
   /** Resolves when a view needs the cluster, and the previous one has closed. */
   let mayStart = new Promise<void>((resolve) => (activate = resolve));
@@ -71,7 +76,9 @@ export function createTab(): Tab {
     const before = running;
     [running, full] = [null, false];
     generation++;
-    batch(() => (setState(null), setNodes([]), setNews(null), setTrouble("")));
+    lock.abort();
+    lock = new AbortController();
+    batch(() => (setState(null), setNodes([]), setNews(null), setTrouble(""), setTakeOver(null)));
     if (before) mayStart = before.then((cluster) => cluster.close()).catch(() => undefined);
   }
 
@@ -79,6 +86,8 @@ export function createTab(): Tab {
     const [own, preset, persist] = [generation, mode(), wanted()];
     await mayStart;
     if (own !== generation) throw new Error("the demo cluster was replaced");
+    if (preset !== "single" && persist) await lockDemo(preset, lock.signal, (take) => setTakeOver(() => take));
+    setTakeOver(null);
     const { startTabCluster } = await import("skylark-mq/tab");
     let cluster: TabCluster | TabBrokers | undefined;
     const show = (): void => batch(() => {
@@ -132,6 +141,7 @@ export function createTab(): Tab {
     mode,
     nodes,
     trouble,
+    takeOver,
     activate: () => activate(),
     async act(address, action) {
       if (running === null) return;

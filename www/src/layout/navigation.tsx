@@ -1,4 +1,4 @@
-// The links to all views. They appear in the sidebar, and in a drawer on narrow screens.
+// The links to the views of a server's console. They appear in the sidebar, and in a drawer on narrow screens.
 
 import ArrowLeftRight from "lucide-solid/icons/arrow-left-right";
 import BookOpen from "lucide-solid/icons/book-open";
@@ -15,9 +15,10 @@ import Network from "lucide-solid/icons/network";
 import Server from "lucide-solid/icons/server";
 import Terminal from "lucide-solid/icons/terminal";
 import Users from "lucide-solid/icons/users";
-import { For, type JSX, Show } from "solid-js";
+import { For, type JSX } from "solid-js";
 import { Dynamic } from "solid-js/web";
 import { version } from "../../../package.json";
+import type { Host } from "../data/connection/host.ts";
 import { useCluster } from "../data/context.ts";
 import { href, type Place } from "../data/route.ts";
 import { s } from "./strings.ts";
@@ -42,46 +43,48 @@ export const ICONS: Readonly<Record<View, typeof Info>> = {
   welcome: Info,
 };
 
-const SECTIONS = [
-  ["operate", ["overview", "map", "topics", "groups", "messages", "cluster", "edges", "access"]],
-  ["learn", ["editor", "learn", "lab", "manual"]],
-  ["advanced", ["commands", "storage"]],
-] as const;
-
-/** The development server has neither users nor the simulator. */
-const NOT_ON_DEV_SERVER: readonly View[] = ["access", "learn", "lab", "welcome"];
+const PLACES = ["overview", "map", "topics", "groups", "messages", "cluster", "edges", "access", "commands"] as const;
 
 export function Navigation(props: { readonly current: View; readonly onNavigate?: () => void }): JSX.Element {
   const { session } = useCluster();
-  const isAvailable = (place: View): boolean =>
-    place === "storage" ? session.choice() === "tab" : !(session.host()?.isDev && NOT_ON_DEV_SERVER.includes(place));
-  const link = (place: View): JSX.Element => (
-    <Show when={isAvailable(place)}>
-      <a
-        href={href({ place })}
-        aria-current={props.current === place ? "page" : undefined}
-        data-testid={`place-${place}`}
-        onClick={() => props.onNavigate?.()}
-      >
-        <Dynamic component={ICONS[place]} size={17} />
-        {s().places[place]}
-      </a>
-    </Show>
-  );
+  // The development server has no users.
+  const places = (): readonly View[] => PLACES.filter((place) => place !== "access" || !session.host()?.isDev);
   return (
     <nav class="navigation" aria-label={s().navigation}>
-      <For each={SECTIONS.filter(([, places]) => places.some(isAvailable))}>
-        {([section, places]) => (
-          <div>
-            <p>{s().sections[section]}</p>
-            <For each={places}>{link}</For>
-          </div>
-        )}
-      </For>
+      <div>
+        <For each={places()}>
+          {(place) => (
+            <a
+              href={href({ place })}
+              aria-current={props.current === place ? "page" : undefined}
+              data-testid={`place-${place}`}
+              onClick={() => props.onNavigate?.()}
+            >
+              <Dynamic component={ICONS[place]} size={17} />
+              {s().places[place]}
+            </a>
+          )}
+        </For>
+      </div>
       <div class="navigation-end">
-        {link("welcome")}
+        <PlaygroundLink />
         <p>Skylark {version}</p>
       </div>
     </nav>
+  );
+}
+
+/** Returns the playground's first view. The development server lacks the simulator, which Learn needs. */
+export function firstPlace(host: Host | null): View {
+  return host?.isDev ? "editor" : "learn";
+}
+
+export function PlaygroundLink(props: { readonly class?: string }): JSX.Element {
+  const { session } = useCluster();
+  return (
+    <a class={props.class} href={href({ place: firstPlace(session.host()) })} data-testid="open-playground">
+      <FlaskConical size={17} />
+      {s().openPlayground}
+    </a>
   );
 }

@@ -1,30 +1,21 @@
 // The page's frame, and the choice of the view. Each view loads when it is first opened.
 
-import {
-  type Component,
-  createComputed,
-  createEffect,
-  createMemo,
-  ErrorBoundary,
-  type JSX,
-  lazy,
-  on,
-  Show,
-  Suspense,
-} from "solid-js";
+import { type Component, createEffect, createMemo, ErrorBoundary, type JSX, lazy, on, Show, Suspense } from "solid-js";
 import { Dynamic } from "solid-js/web";
 import { ClusterContext, createCluster } from "../data/context.ts";
 import { parseMode } from "../data/demo-nodes.ts";
-import { navigate, route, updateRoute } from "../data/route.ts";
+import { route } from "../data/route.ts";
+import { showsCluster } from "../data/route-format.ts";
 import { describe } from "../data/session.ts";
 import { language } from "../i18n/index.ts";
-import { Loading, Notice } from "../ui/display.tsx";
+import { ErrorNotice, Loading, Notice } from "../ui/display.tsx";
 import { common } from "../ui/strings.ts";
 import { Toasts } from "../ui/toast.tsx";
 import { ConnectionGate } from "../views/connection/gate.tsx";
-import { Navigation, type View } from "./navigation.tsx";
+import { DemoBar } from "./demo-bar.tsx";
+import type { View } from "./navigation.tsx";
 import { s } from "./strings.ts";
-import { Brand, Topbar } from "./topbar.tsx";
+import { ConsoleBars, PlaygroundBar } from "./topbar.tsx";
 
 const VIEWS: Readonly<Record<View, Component>> = {
   overview: lazy(() => import("../views/overview/index.tsx")),
@@ -44,7 +35,7 @@ const VIEWS: Readonly<Record<View, Component>> = {
   welcome: lazy(() => import("../views/welcome/index.tsx")),
 };
 
-/** The views that run on the simulator and need no cluster. */
+/** The views that run on the simulator, except for the storage lesson. */
 const SIMULATED: readonly View[] = ["lab", "learn", "welcome"];
 
 export function Shell(): JSX.Element {
@@ -52,21 +43,13 @@ export function Shell(): JSX.Element {
   const { session, demo } = cluster;
   let main: HTMLElement | undefined;
   const view = createMemo((): View => {
-    const { place } = route();
-    if (place !== "home") return place;
-    return session.hasServer() === false ? "welcome" : "overview";
+    const { place, lesson, item } = route();
+    if (place === "home") return session.hasServer() === false ? "welcome" : "overview";
+    return place === "learn" && (lesson ?? item) === undefined ? "welcome" : place;
   });
-  /** Whether the view sends messages of its own, and so must not use a server. It shows the connection's state itself. */
-  const needsDemo = createMemo(() => view() === "editor" || (view() === "learn" && route().lesson === "storage"));
-  const isSimulated = (): boolean => SIMULATED.includes(view()) && !needsDemo();
-  const showsCluster = (): boolean => !isSimulated() && view() !== "manual";
-  const linkedMode = createMemo(() => (["editor", "map"].includes(view()) ? parseMode(route().mode) : undefined));
-  createComputed(on([needsDemo, linkedMode], ([isNeeded, mode]) => (isNeeded || mode) && demo.open(mode)));
-  createEffect(() => {
-    if (showsCluster() && session.choice() === "tab") session.tab.activate();
-    else if (needsDemo()) navigate({ place: "map" });
-    else if (linkedMode()) updateRoute({ mode: undefined });
-  });
+  const isPlayground = createMemo(() => session.choice() === "tab");
+  const hasCluster = (): boolean => showsCluster({ ...route(), place: view() });
+  const isSimulated = (): boolean => SIMULATED.includes(view()) && !hasCluster();
   createEffect(() => {
     document.documentElement.lang = language() === "zh" ? "zh-CN" : "en";
   });
@@ -86,18 +69,22 @@ export function Shell(): JSX.Element {
   );
   return (
     <ClusterContext.Provider value={cluster}>
-      <div class="sidebar">
-        <nav aria-label="Skylark">
-          <button type="button" class="skip primary" onClick={() => main?.focus()}>
-            {s().skip}
-          </button>
-          <Brand />
-        </nav>
-        <Navigation current={view()} />
-      </div>
-      <Topbar current={view()} showsCluster={showsCluster()} />
+      <Show
+        when={isPlayground()}
+        fallback={
+          <Show when={session.host() ?? session.status().kind !== "connecting"}>
+            <ConsoleBars current={view()} />
+          </Show>
+        }
+      >
+        <PlaygroundBar current={view()} />
+        <Show when={hasCluster()}>
+          <DemoBar current={view()} />
+        </Show>
+      </Show>
       <main id="main" tabindex="-1" ref={main} data-view={view()}>
-        <Show when={showsCluster() && demo.error()}>
+        <ErrorNotice error={hasCluster() && route().mode && !parseMode(route().mode) ? s().unknownMode : ""} />
+        <Show when={hasCluster() && demo.error()}>
           <Notice
             tone="warn"
             title={s().sampleFailed}

@@ -1,107 +1,131 @@
-// The top bar: the cluster selector, the cluster's health, and the search.
+// The top bars of a server's console and of the playground. They differ, so that nobody takes the demo for a server.
 
-import CircleStop from "lucide-solid/icons/circle-stop";
 import Menu from "lucide-solid/icons/menu";
 import SearchIcon from "lucide-solid/icons/search";
-import { createSignal, type JSX, lazy, onCleanup, Show } from "solid-js";
+import Server from "lucide-solid/icons/server";
+import { createSignal, For, type JSX, lazy, onCleanup, Show } from "solid-js";
 import { useCluster } from "../data/context.ts";
-import { href } from "../data/route.ts";
-import { Badge, type Tone } from "../ui/display.tsx";
-import { ClusterSelector } from "../views/connection/selector.tsx";
+import { href, type Place } from "../data/route.ts";
+import { ServerMenu } from "../views/connection/server-menu.tsx";
+import { ClusterStatus } from "./cluster-status.tsx";
 import { Logo } from "./logo.tsx";
-import type { View } from "./navigation.tsx";
+import { firstPlace, Navigation, type View } from "./navigation.tsx";
 import { Preferences } from "./preferences.tsx";
 import { s } from "./strings.ts";
 
 const Drawer = lazy(() => import("./drawer.tsx"));
 const Search = lazy(() => import("./search.tsx"));
 
-export function Brand(): JSX.Element {
+const ENTRIES = ["learn", "editor", "manual"] as const;
+
+export function ConsoleBars(props: { readonly current: View }): JSX.Element {
+  const [isMenuOpen, setMenuOpen] = createSignal(false);
   return (
-    <a class="brand" href={href({ place: "home" })}>
-      <Logo />
-      Skylark
-    </a>
+    <>
+      <div class="sidebar">
+        <nav aria-label="Skylark">
+          <Brand place="home" />
+        </nav>
+        <Navigation current={props.current} />
+      </div>
+      <header class="topbar console-bar">
+        <button
+          type="button"
+          class="quiet icon menu"
+          aria-label={s().menu}
+          data-testid="menu"
+          onClick={() => setMenuOpen(true)}
+        >
+          <Menu size={20} />
+        </button>
+        <ServerMenu />
+        <ClusterStatus />
+        <SearchButton />
+        <Preferences />
+        <Show when={isMenuOpen()}>
+          <Drawer current={props.current} onClose={() => setMenuOpen(false)} />
+        </Show>
+      </header>
+    </>
   );
 }
 
-export function Topbar(props: { readonly current: View; readonly showsCluster: boolean }): JSX.Element {
-  const { demo } = useCluster();
-  const [open, setOpen] = createSignal<"drawer" | "search" | null>(null);
+export function PlaygroundBar(props: { readonly current: View }): JSX.Element {
+  const { session } = useCluster();
+  const entry = (): (typeof ENTRIES)[number] => {
+    if (props.current === "manual") return "manual";
+    return ["welcome", "learn", "lab"].includes(props.current) ? "learn" : "editor";
+  };
+  return (
+    <header class="topbar playground-bar">
+      <Brand place={firstPlace(session.host())} />
+      <nav class="entries" aria-label={s().navigation}>
+        <For each={ENTRIES.filter((place) => place !== "learn" || !session.host()?.isDev)}>
+          {(place) => (
+            <a href={href({ place })} aria-current={entry() === place || undefined} data-testid={`entry-${place}`}>
+              {s().entries[place]}
+            </a>
+          )}
+        </For>
+      </nav>
+      <SearchButton />
+      <Show when={session.hasServer()}>
+        <a
+          class="button to-server"
+          href={href({ place: "overview", mode: undefined })}
+          aria-label={s().backToServer}
+          data-testid="open-server"
+        >
+          <Server size={16} />
+          <span>{s().backToServer}</span>
+        </a>
+      </Show>
+      <Preferences />
+    </header>
+  );
+}
+
+function Brand(props: { readonly place: Place }): JSX.Element {
+  return (
+    <>
+      <button type="button" class="skip primary" onClick={() => document.getElementById("main")?.focus()}>
+        {s().skip}
+      </button>
+      <a class="brand" href={href({ place: props.place })} aria-label="Skylark">
+        <Logo />
+        <span>Skylark</span>
+      </a>
+    </>
+  );
+}
+
+function SearchButton(): JSX.Element {
+  const [isOpen, setOpen] = createSignal(false);
   const shortcut = (event: KeyboardEvent): void => {
     const isTyping = (event.target as Element).closest("input, textarea, select, .editor-code, [role=dialog]") !== null;
     if (event.key !== "/" || isTyping || event.ctrlKey || event.metaKey || event.altKey) return;
     event.preventDefault();
-    setOpen("search");
+    setOpen(true);
   };
   addEventListener("keydown", shortcut);
   onCleanup(() => removeEventListener("keydown", shortcut));
   return (
-    <header class="topbar">
-      <button
-        type="button"
-        class="quiet icon menu"
-        aria-label={s().menu}
-        data-testid="menu"
-        onClick={() => setOpen("drawer")}
-      >
-        <Menu size={20} />
-      </button>
-      <Show when={props.showsCluster} fallback={<Brand />}>
-        <ClusterSelector />
-        <Health />
-        <Show when={demo.isRunning()}>
-          <button type="button" class="quiet sample" aria-label={s().stopSample} onClick={demo.stop}>
-            <CircleStop size={16} />
-            <span>{s().stopSample}</span>
-          </button>
-        </Show>
-      </Show>
+    <>
       <button
         type="button"
         class="search-button"
         aria-label={s().search}
         aria-keyshortcuts="/"
         data-testid="search-open"
-        onClick={() => setOpen("search")}
+        onClick={() => setOpen(true)}
       >
         <SearchIcon size={16} />
         <span>{s().search}</span>
         <kbd />
       </button>
-      <Preferences />
-      <Show when={open() === "drawer"}>
-        <Drawer current={props.current} onClose={() => setOpen(null)} />
+      <Show when={isOpen()}>
+        <Search onClose={() => setOpen(false)} />
       </Show>
-      <Show when={open() === "search"}>
-        <Search onClose={() => setOpen(null)} />
-      </Show>
-    </header>
-  );
-}
-
-function Health(): JSX.Element {
-  const { session, monitor } = useCluster();
-  const state = (): string =>
-    session.status().kind === "live" && !monitor.ready() ? "connecting" : session.status().kind;
-  const health = (): readonly [Tone, string] => {
-    const issues = monitor.issues();
-    if (session.status().kind === "live" && monitor.refusal()) return ["bad", s().status.refused];
-    if (state() === "connecting") return ["neutral", s().status.connecting];
-    if (state() === "waiting") return ["bad", s().status.waiting];
-    if (state() !== "live") return ["neutral", s().status.token];
-    if (issues === null) return ["neutral", s().checking];
-    return issues[0]
-      ? [issues[0].severity === "error" ? "bad" : "warn", s().issues(issues.length)]
-      : ["good", s().healthy];
-  };
-  return (
-    <a class="health" href={href({ place: "overview" })} data-testid="status" data-state={state()}>
-      <span role="status" data-tone={health()[0]}>
-        <Badge tone={health()[0]} dot>
-          {health()[1]}
-        </Badge>
-      </span>
-    </a>
+    </>
   );
 }

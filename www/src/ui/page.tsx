@@ -2,13 +2,13 @@
 
 import ChevronRight from "lucide-solid/icons/chevron-right";
 import { children, createEffect, createUniqueId, Index, type JSX, Show } from "solid-js";
-import { href, type Route } from "../data/route.ts";
+import { href, type Route, route } from "../data/route.ts";
 import { common } from "./strings.ts";
 
 /** Sets the document's title while the caller is mounted. */
 export function createTitle(parts: () => readonly (string | undefined)[]): void {
   createEffect(() => {
-    document.title = [...parts(), "Skylark"].filter(Boolean).join(" · ");
+    document.title = [...parts(), route().mode && common().demo, "Skylark"].filter(Boolean).join(" · ");
   });
 }
 

@@ -83,7 +83,7 @@ const RULES: &[(&str, &str)] = &[
     ("www/src/lab/", "page web:lab"),
     ("www/src/offline.ts", "page web:offline web:static-site"),
     ("www/test/", "page"),
-    ("www/", "page web:first-page web:navigation web:layout"),
+    ("www/", "page web:first-page web:places web:layout"),
     ("tests/sim/", "sim determinism"),
     ("tests/tests/", "mod:*"),
     ("tests/browser/packaging/next/", "web:next"),

@@ -5,9 +5,10 @@ import LockKeyhole from "lucide-solid/icons/lock-keyhole";
 import { createSignal, type JSX, Show } from "solid-js";
 import { useCluster } from "../../data/context.ts";
 import type { Status } from "../../data/session.ts";
+import { PlaygroundLink } from "../../layout/navigation.tsx";
 import { CodeBlock } from "../../ui/copy.tsx";
 import { Field } from "../../ui/form.tsx";
-import { DemoButton, Screen } from "./screen.tsx";
+import { Screen } from "./screen.tsx";
 import { SignInDialog } from "./sign-in.tsx";
 import { s } from "./strings.ts";
 
@@ -70,7 +71,7 @@ function TokenScreen(props: { readonly wasRefused: boolean }): JSX.Element {
             {s().signInAsUser}
           </button>
         </Show>
-        <DemoButton />
+        <PlaygroundLink class="button" />
       </div>
       <Show when={isSigningIn()}>
         <SignInDialog onClose={() => setSigningIn(false)} />
@@ -87,7 +88,7 @@ function SignInScreen(): JSX.Element {
         <button type="button" class="primary" data-testid="open-sign-in" onClick={() => setOpen(true)}>
           {s().signIn}
         </button>
-        <DemoButton />
+        <PlaygroundLink class="button" />
       </div>
       <Show when={isOpen()}>
         <SignInDialog onClose={() => setOpen(false)} />

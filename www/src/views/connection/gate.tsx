@@ -2,14 +2,16 @@
 //
 // The messages for a server that is down are part of the first script, because nothing more can be loaded then.
 
+import AppWindow from "lucide-solid/icons/app-window";
 import CloudOff from "lucide-solid/icons/cloud-off";
 import { createMemo, createSignal, type JSX, lazy, Match, onCleanup, Show, Switch } from "solid-js";
 import { useCluster } from "../../data/context.ts";
 import type { Status } from "../../data/session.ts";
 import { f } from "../../i18n/index.ts";
+import { PlaygroundLink } from "../../layout/navigation.tsx";
 import { Loading, Notice, UserText } from "../../ui/display.tsx";
 import { common } from "../../ui/strings.ts";
-import { DemoButton, Screen } from "./screen.tsx";
+import { Screen } from "./screen.tsx";
 import { s } from "./strings.ts";
 import "./connection.css";
 
@@ -58,6 +60,13 @@ export function ConnectionGate(props: {
       </Show>
       <Switch fallback={monitor.refusal() === "" && <Loading />}>
         <Match when={denied()}>{(status) => <AccessScreen status={status()} />}</Match>
+        <Match when={session.choice() === "tab" && session.tab.takeOver()}>
+          <Screen icon={<AppWindow size={22} />} title={s().elsewhereTitle} text={s().elsewhereText}>
+            <button type="button" class="primary" data-testid="take-over" onClick={() => session.tab.takeOver()?.()}>
+              {s().takeOver}
+            </button>
+          </Screen>
+        </Match>
         <Match when={monitor.ready() || props.isReady}>
           <Show when={waiting()}>{(status) => <DisconnectedNotice status={status()} />}</Show>
           <Show when={hasUnreachable()}>
@@ -107,7 +116,7 @@ function DisconnectedScreen(props: { readonly status: Waiting }): JSX.Element {
       <div class="connection-alternatives">
         <Retry at={props.status.retryAt} />
         <Show when={canOfferDemo()}>
-          <DemoButton />
+          <PlaygroundLink class="button" />
         </Show>
         <Show when={session.choice() === "tab" && session.tab.wanted() !== false}>
           <button type="button" onClick={() => session.keep(false)}>

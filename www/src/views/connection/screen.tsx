@@ -1,18 +1,7 @@
 // The frame of the screens that replace a view while there is no cluster to show.
 
 import type { JSX } from "solid-js";
-import { useCluster } from "../../data/context.ts";
 import { createTitle } from "../../ui/page.tsx";
-import { s } from "./strings.ts";
-
-export function DemoButton(): JSX.Element {
-  const { demo } = useCluster();
-  return (
-    <button type="button" data-testid="use-demo" onClick={() => demo.explore()}>
-      {s().useDemo}
-    </button>
-  );
-}
 
 export function Screen(props: {
   readonly icon: JSX.Element;

@@ -2,16 +2,11 @@ import { defineStrings } from "../../i18n/strings.ts";
 
 export const s = defineStrings({
   en: {
-    cluster: "Cluster",
     server: "This server",
     gateway: "Gateway",
-    demo: "Demo cluster",
     namesrvAt: (address: string): string => `NameServer at ${address}`,
     gatewayAt: (address: string): string => `skylark gateway at ${address}`,
-    demoHint: "Runs in this browser, without a server",
     forgetToken: "Remove the token from this browser",
-    selected: "Selected",
-    useDemo: "Try the demo cluster",
 
     downTitle: (address: string): string => `Cannot reach ${address}`,
     downText: "The server has stopped, or the network is down. This page reconnects automatically.",
@@ -19,6 +14,10 @@ export const s = defineStrings({
     demoStoppedTitle: "No NameServer is running",
     demoMovedTitle: "The demo cluster stopped here, because another tab opened it",
     startAll: "Start all nodes",
+    elsewhereTitle: "This demo cluster runs in another tab",
+    elsewhereText:
+      "Its nodes run in one tab at a time. Moving them here keeps their messages, and stops them in the other tab.",
+    takeOver: "Move it to this tab",
     demoFailedTitle: "The demo cluster did not start",
     useMemory: "Run it in memory only",
     retryIn: (seconds: number): string => `Retrying in ${seconds} s`,
@@ -87,16 +86,11 @@ export const s = defineStrings({
     },
   },
   zh: {
-    cluster: "集群",
     server: "当前服务器",
     gateway: "网关",
-    demo: "演示集群",
     namesrvAt: (address) => `NameServer ${address}`,
     gatewayAt: (address) => `skylark gateway ${address}`,
-    demoHint: "在浏览器内运行，无需服务器",
     forgetToken: "从此浏览器移除令牌",
-    selected: "已选择",
-    useDemo: "体验演示集群",
 
     downTitle: (address) => `无法连接 ${address}`,
     downText: "服务器已停止或网络不通，页面会自动重连。",
@@ -104,6 +98,9 @@ export const s = defineStrings({
     demoStoppedTitle: "没有正在运行的 NameServer",
     demoMovedTitle: "另一个标签页打开了演示集群，本页的节点已停止",
     startAll: "启动全部节点",
+    elsewhereTitle: "此演示集群正在另一个标签页中运行",
+    elsewhereText: "节点同一时间只能在一个标签页中运行。移到本页后消息仍会保留，另一个标签页中的节点将停止。",
+    takeOver: "移到本标签页",
     demoFailedTitle: "演示集群启动失败",
     useMemory: "改为仅在内存中运行",
     retryIn: (seconds) => `${seconds} 秒后重试`,

@@ -5,7 +5,7 @@ import Play from "lucide-solid/icons/play";
 import Square from "lucide-solid/icons/square";
 import { createEffect, createSignal, For, type JSX, lazy, on, Show, Suspense } from "solid-js";
 import { useCluster } from "../../data/context.ts";
-import { parseMode } from "../../data/demo-nodes.ts";
+import { modeRoute } from "../../data/demo-nodes.ts";
 import { href, navigate, route, updateRoute } from "../../data/route.ts";
 import { EXAMPLE_MODES, EXAMPLES, exampleTitles } from "../../script/examples.ts";
 import { encodeScript } from "../../script/link.ts";
@@ -13,9 +13,8 @@ import { clearScript, MAX_LINES, output, runScript, state, stopScript } from "..
 import { CodeBlock } from "../../ui/copy.tsx";
 import { Dialog } from "../../ui/dialog.tsx";
 import { ErrorNotice, Loading, Notice, UserText } from "../../ui/display.tsx";
-import { Page } from "../../ui/page.tsx";
+import { createTitle } from "../../ui/page.tsx";
 import { ConnectionGate } from "../connection/gate.tsx";
-import { DemoControls, modeRoute } from "../map/demo-controls.tsx";
 import { MapPanel } from "../map/index.tsx";
 import { createSnapshot } from "../map/snapshot.ts";
 import { createSource, draft, type Source } from "./source.ts";
@@ -33,14 +32,10 @@ export default function EditorView(): JSX.Element {
     if (!source.text().includes(route().topic ?? "")) updateRoute({ topic: undefined, group: undefined });
     void runScript(source.text(), session);
   };
-  const description = (
-    <>
-      {s().description} <a href={href({ place: "manual", item: "docs/clients/javascript" })}>{s().guide}</a>
-    </>
-  );
+  createTitle(() => [s().title]);
   return (
-    <Page title={s().title} description={description} actions={<DemoControls />}>
-      <ErrorNotice error={route().mode && !parseMode(route().mode) ? s().unknownMode : ""} />
+    <>
+      <h1 class="sr-only">{s().title}</h1>
       <Show when={source.origin() === "shared"}>
         <Show
           when={source.linkError()}
@@ -78,7 +73,7 @@ export default function EditorView(): JSX.Element {
           </Suspense>
         </div>
       </div>
-    </Page>
+    </>
   );
 }
 

@@ -6,8 +6,6 @@ const [KIB, LENGTH] = [MAX_SCRIPT_BYTES >> 10, MAX_LINK_LENGTH.toLocaleString("e
 export const s = defineStrings({
   en: {
     title: "Editor",
-    description: "Your code runs against real brokers in this browser.",
-    guide: "JavaScript guide",
     script: "Script",
     origins: { draft: "Your script", shared: "Shared script" },
     examples: "Examples",
@@ -23,7 +21,6 @@ export const s = defineStrings({
     unsaved: "Browser storage is full, so your script will not survive a reload. Copy it elsewhere.",
     untrusted:
       "This script came from a link, and runs only when you press Run. It can read and change the demo cluster, but has no network access.",
-    unknownMode: "This link names an unknown deployment mode. Choose one above.",
     linkErrors: {
       damaged: "The script in this link is damaged or cut off. Ask for the complete link, or choose an example.",
       oversized: `The script is too large for a link, which holds ${KIB} KiB of code in at most ${LENGTH} characters. Shorten it, or share it as a file.`,
@@ -31,8 +28,6 @@ export const s = defineStrings({
   },
   zh: {
     title: "代码编辑器",
-    description: "你的代码连接的是运行在浏览器里的真实 Broker。",
-    guide: "JavaScript 指南",
     script: "脚本",
     origins: { draft: "我的脚本", shared: "分享的脚本" },
     examples: "示例",
@@ -47,7 +42,6 @@ export const s = defineStrings({
     line: (line) => `第 ${line} 行`,
     unsaved: "浏览器存储已满，刷新后脚本会丢失，请另行保存。",
     untrusted: "此脚本来自链接，点击“运行”后才会执行。它可以读写演示集群，但无法访问网络。",
-    unknownMode: "链接中的部署模式无法识别，请在上方选择。",
     linkErrors: {
       damaged: "链接中的脚本已损坏或被截断。请重新获取完整链接，或选择一个示例。",
       oversized: `脚本过大。链接最多容纳 ${KIB} KiB 代码，且不超过 ${LENGTH} 个字符。请精简脚本，或改用文件分享。`,

@@ -1,30 +1,27 @@
-// The index of the lessons and the questions.
+// The list of the lessons and the questions, on the first page.
 
 import ArrowRight from "lucide-solid/icons/arrow-right";
 import ChevronRight from "lucide-solid/icons/chevron-right";
-import { For, type JSX, Show } from "solid-js";
-import { href } from "../../data/route.ts";
+import { createEffect, For, type JSX, Show } from "solid-js";
+import { href, route } from "../../data/route.ts";
 import { CARD_NAMES, type CardName } from "../../learn/cards.ts";
 import { ALL_LESSON_NAMES } from "../../learn/lessons.ts";
-import { Notice } from "../../ui/display.tsx";
-import { Card, createTitle } from "../../ui/page.tsx";
+import { Card } from "../../ui/page.tsx";
 import { isCompleted } from "./completion.ts";
-import { FlowDiagram } from "./flow.tsx";
-import { lessonHref, questionHref } from "./routes.ts";
+import { INDEX, lessonHref, questionHref } from "./routes.ts";
 import { questionTexts, s } from "./strings.ts";
 import { LessonTile } from "./tile.tsx";
+import "./lessons.css";
 
 const FIRST_ABOUT_SENDING = CARD_NAMES.indexOf("q13");
 
-export function Catalog(props: { readonly isLinkInvalid: boolean }): JSX.Element {
-  createTitle(() => [s().title]);
+export default function Catalog(): JSX.Element {
+  let element!: HTMLDivElement;
+  // The frame scrolls to the top of each new view first.
+  createEffect(() => route().section === INDEX.section && queueMicrotask(() => element.scrollIntoView()));
   return (
-    <div class="view lesson-index">
-      <Show when={props.isLinkInvalid}>
-        <Notice tone="warn">{s().index.notFound}</Notice>
-      </Show>
+    <div class="view lesson-index" ref={element}>
       <Hero />
-      <h2>{s().index.lessons}</h2>
       <ol class="lesson-tiles" data-testid="lessons">
         <For each={ALL_LESSON_NAMES}>
           {(name) => (
@@ -45,31 +42,30 @@ export function Catalog(props: { readonly isLinkInvalid: boolean }): JSX.Element
 function Hero(): JSX.Element {
   const completed = (): number => ALL_LESSON_NAMES.filter(isCompleted).length;
   return (
-    <div class="card lesson-hero">
-      <div class="stack">
-        <h1>{s().index.headline}</h1>
+    <div class="lesson-hero">
+      <div>
+        <h2>{s().index.headline}</h2>
         <p class="muted">{s().index.intro}</p>
-        <div class="row">
-          <Show when={ALL_LESSON_NAMES.find((name) => !isCompleted(name))}>
-            {(next) => (
-              <a class="button primary" href={lessonHref(next())} data-testid="lesson-continue">
-                {completed() === 0 ? s().index.start : s().index.resume(ALL_LESSON_NAMES.indexOf(next()) + 1)}
-                <ArrowRight size={15} />
-              </a>
-            )}
-          </Show>
-          <a class="button" href={href({ place: "lab" })}>
-            {s().index.openLab}
-          </a>
-        </div>
-        <p class="lesson-total" data-testid="lessons-completed">
-          <span aria-hidden="true">
-            <For each={ALL_LESSON_NAMES}>{(name) => <i data-completed={isCompleted(name) ? "" : undefined} />}</For>
-          </span>
-          <small>{s().index.progress(completed(), ALL_LESSON_NAMES.length)}</small>
-        </p>
       </div>
-      <FlowDiagram />
+      <p class="lesson-total" data-testid="lessons-completed">
+        <span aria-hidden="true">
+          <For each={ALL_LESSON_NAMES}>{(name) => <i data-completed={isCompleted(name) ? "" : undefined} />}</For>
+        </span>
+        <small>{s().index.progress(completed(), ALL_LESSON_NAMES.length)}</small>
+      </p>
+      <div class="row">
+        <Show when={ALL_LESSON_NAMES.find((name) => !isCompleted(name))}>
+          {(next) => (
+            <a class="button primary" href={lessonHref(next())} data-testid="lesson-continue">
+              {completed() === 0 ? s().index.start : s().index.resume(ALL_LESSON_NAMES.indexOf(next()) + 1)}
+              <ArrowRight size={15} />
+            </a>
+          )}
+        </Show>
+        <a class="button" href={href({ place: "lab" })}>
+          {s().index.openLab}
+        </a>
+      </div>
     </div>
   );
 }

@@ -1,6 +1,5 @@
 // The live map: the cluster's servers, clients and edges, and the traffic between them.
 
-import Code from "lucide-solid/icons/code";
 import FlaskConical from "lucide-solid/icons/flask-conical";
 import { createEffect, createMemo, createSignal, For, Index, type JSX, Show } from "solid-js";
 import { useCluster } from "../../data/context.ts";
@@ -17,7 +16,6 @@ import { s as groupText } from "../groups/strings.ts";
 import { TopicInput } from "../messages/topic-input.tsx";
 import { Attention } from "../overview/attention.tsx";
 import { s as overviewText } from "../overview/strings.ts";
-import { DemoControls } from "./demo-controls.tsx";
 import { buildModel, labTopology, type Model } from "./model.ts";
 import { Scene } from "./scene.tsx";
 import { createSnapshot, type LiveSnapshot } from "./snapshot.ts";
@@ -34,12 +32,6 @@ export default function LiveMap(): JSX.Element {
   const live = createSnapshot();
   const actions = (
     <>
-      <Show when={session.choice() === "tab"}>
-        <DemoControls />
-        <a class="button" href={href({ place: "editor" })}>
-          <Code size={15} /> {s().openEditor}
-        </a>
-      </Show>
       <Show when={monitor.topics().every(({ isSystem }) => isSystem) && !demo.isRunning()}>
         <button type="button" class="primary" onClick={demo.start}>
           {overviewText().loadSample}

@@ -6,6 +6,7 @@ import { useCluster } from "../../data/context.ts";
 import { isEdgeEvent } from "../../data/monitor/events.ts";
 import { groupRoute, href, type Route, topicRoute } from "../../data/route.ts";
 import { f } from "../../i18n/index.ts";
+import { PlaygroundLink } from "../../layout/navigation.tsx";
 import { formatTotal } from "../../ui/diagnosis.ts";
 import { EmptyState, Stat } from "../../ui/display.tsx";
 import { Card, Page } from "../../ui/page.tsx";
@@ -95,7 +96,7 @@ export default function Overview(): JSX.Element {
 }
 
 function GettingStarted(): JSX.Element {
-  const { demo } = useCluster();
+  const { session, demo } = useCluster();
   const actions = (
     <>
       <button type="button" class="primary" onClick={demo.start}>
@@ -104,6 +105,9 @@ function GettingStarted(): JSX.Element {
       <a class="button" href={href({ place: "topics", action: "send" })}>
         {s().sendFirst}
       </a>
+      <Show when={session.choice() === "server"}>
+        <PlaygroundLink class="button" />
+      </Show>
     </>
   );
   return (

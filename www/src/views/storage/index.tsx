@@ -1,6 +1,5 @@
 // The storage of the cluster in the browser: persistence, export, import and erasure.
 
-import HardDrive from "lucide-solid/icons/hard-drive";
 import type { TabCluster } from "skylark-mq/tab";
 import { createSignal, type JSX, Show } from "solid-js";
 import { useCluster } from "../../data/context.ts";
@@ -8,7 +7,7 @@ import { describe } from "../../data/session.ts";
 import { CAN_PERSIST } from "../../data/tab.ts";
 import { f } from "../../i18n/index.ts";
 import { FormDialog } from "../../ui/dialog.tsx";
-import { EmptyState, ErrorNotice, escapeControls, Fact, Notice } from "../../ui/display.tsx";
+import { ErrorNotice, escapeControls, Fact, Notice } from "../../ui/display.tsx";
 import { download } from "../../ui/download.ts";
 import { Segmented } from "../../ui/form.tsx";
 import { Card, Page } from "../../ui/page.tsx";
@@ -25,24 +24,9 @@ interface Confirmation {
 }
 
 export default function StorageView(): JSX.Element {
-  const { session } = useCluster();
   return (
     <Page title={s().title} description={s().description}>
-      <Show when={session.choice() === "server"} fallback={<DemoStorage />}>
-        <Card>
-          <EmptyState
-            icon={<HardDrive />}
-            title={s().serverTitle}
-            actions={
-              <button type="button" class="primary" onClick={() => session.choose("tab")}>
-                {s().openDemo}
-              </button>
-            }
-          >
-            {s().serverText}
-          </EmptyState>
-        </Card>
-      </Show>
+      <DemoStorage />
     </Page>
   );
 }

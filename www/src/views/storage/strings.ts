@@ -4,9 +4,6 @@ export const s = defineStrings({
   en: {
     title: "Browser storage",
     description: "Where the demo cluster stores its messages, topics and offsets.",
-    serverTitle: "These settings belong to the demo cluster",
-    serverText: "The console is showing a server, which stores its data in its own data directory.",
-    openDemo: "Switch to the demo cluster",
     persistence: "Persistence",
     browser: "This browser",
     memory: "Memory only",
@@ -50,9 +47,6 @@ export const s = defineStrings({
   zh: {
     title: "浏览器存储",
     description: "演示集群的消息、Topic 和消费位点的存储位置。",
-    serverTitle: "这些设置仅适用于演示集群",
-    serverText: "控制台当前连接的是服务器，其数据保存在服务器的数据目录中。",
-    openDemo: "切换到演示集群",
     persistence: "持久化",
     browser: "保存在浏览器",
     memory: "仅内存",

@@ -1,4 +1,4 @@
-// The strings of the welcome screen.
+// The strings of the playground's first page.
 
 import { defineStrings, plural } from "../../i18n/strings.ts";
 
@@ -8,12 +8,17 @@ const en = {
     "Skylark is a message broker in Rust that uses Apache RocketMQ’s protocol and file formats, and runs as a native server, in a browser tab, or from an npm package.",
   kill: "Kill the leader",
   run: "Run your code",
-  manual: "Read the manual.",
-  explore: "Explore the console",
+  learn: "Start the first lesson",
+  roles: {
+    Producer: "Your code. It sends messages to a topic.",
+    Broker: "Stores a topic’s messages in queues, on disk.",
+    Consumer: "Your code. It reads the messages at its own pace.",
+    NameServer: "Tells producers and consumers which brokers have a topic.",
+  },
   install: "Install",
-  demo: "A Raft group of three brokers",
-  openLab: "Open the Lab",
-  idle: "This Raft group is Skylark’s own code, running in your browser on a simulated network.",
+  demo: "A running cluster of three brokers",
+  openLab: "Free play in the Lab",
+  idle: "These three brokers run in your browser and hold the same messages. One, the leader, takes the sends. What if it dies?",
   electing: (node: string) => `${node} is down. The followers are waiting for their election timers to expire.`,
   restarted: (node: string) => `${node} was restarted first, to keep a quorum.`,
   elected: (node: string, term: number, seconds: string) =>
@@ -58,12 +63,17 @@ const zh: typeof en = {
     "Skylark 是用 Rust 编写的消息中间件，兼容 Apache RocketMQ 的协议和文件格式，可作为原生服务运行，也可运行在浏览器标签页或 npm 包中。",
   kill: "杀掉 Leader",
   run: "运行你的代码",
-  manual: "阅读手册。",
-  explore: "体验控制台",
+  learn: "从第一课开始",
+  roles: {
+    Producer: "你的代码，把消息发送到 Topic。",
+    Broker: "把 Topic 的消息按队列存储在磁盘上。",
+    Consumer: "你的代码，按自己的节奏读取消息。",
+    NameServer: "告诉 Producer 和 Consumer，Topic 在哪些 Broker 上。",
+  },
   install: "安装",
-  demo: "三个 Broker 组成的 Raft 组",
-  openLab: "打开实验室",
-  idle: "这个 Raft 组是 Skylark 的真实代码，正通过模拟网络运行在你的浏览器里。",
+  demo: "运行中的集群，含三个 Broker",
+  openLab: "到实验室自由探索",
+  idle: "这三个 Broker 运行在你的浏览器里，保存着相同消息的副本，由其中的 Leader 接收消息。如果它宕机了会怎样？",
   electing: (node) => `${node} 已宕机，Follower 正在等待选举超时。`,
   restarted: (node) => `为保住多数派，已先重启 ${node}。`,
   elected: (node, term, seconds) => `${seconds} 秒后，${node} 当选 Leader，任期 ${term}。`,

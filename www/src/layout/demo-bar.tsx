@@ -1,0 +1,44 @@
+// The bar that marks every view of the demo cluster. It has the cluster's views and controls.
+
+import AppWindow from "lucide-solid/icons/app-window";
+import { For, type JSX, lazy, Show, Suspense } from "solid-js";
+import { href } from "../data/route.ts";
+import { common } from "../ui/strings.ts";
+import { ClusterStatus } from "./cluster-status.tsx";
+import type { View } from "./navigation.tsx";
+import { s } from "./strings.ts";
+
+const DemoControls = lazy(() => import("./demo-controls.tsx"));
+
+const PLACES = ["editor", "overview", "map", "topics", "groups", "messages", "cluster", "commands", "storage"] as const;
+
+export function DemoBar(props: { readonly current: View }): JSX.Element {
+  return (
+    <section class="demo-bar" aria-label={common().demo} data-testid="demo-bar">
+      <b title={s().demoHint}>
+        <AppWindow size={16} /> {common().demo}
+      </b>
+      <Show when={props.current !== "learn"}>
+        <nav class="tabs" aria-label={s().demoViews}>
+          <For each={PLACES}>
+            {(place) => (
+              <a
+                href={href({ place })}
+                aria-current={props.current === place ? "page" : undefined}
+                data-testid={`place-${place}`}
+              >
+                {s().places[place]}
+              </a>
+            )}
+          </For>
+        </nav>
+      </Show>
+      <ClusterStatus />
+      <div class="demo-controls">
+        <Suspense>
+          <DemoControls />
+        </Suspense>
+      </div>
+    </section>
+  );
+}
