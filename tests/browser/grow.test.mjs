@@ -9,7 +9,8 @@ test("a cluster grows and shrinks without losing or reordering messages", () =>
   Guide.use(async (guide) => {
     const { clients } = guide;
     const { "Add a second group": add, "Drain a group": drain, ...others } = guide.read("grow.md");
-    assert.deepEqual(Object.keys(others), [], "these sections are not tested");
+    const untested = Object.values(others).flatMap((section) => section.commands);
+    assert.deepEqual(untested, [], "these commands are not tested");
     await guide.setUp();
 
     await guide.follow(add);

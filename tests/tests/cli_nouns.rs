@@ -321,7 +321,7 @@ fn check_users(cli: Cli<'_>) {
     cli.fails("user describe alice", 1, "user alice not found");
 }
 
-/// The permissions that docs/reference/server.md lists are enough. Uses the groups of `check_resend`.
+/// The permissions that docs/operate/security.md lists are enough. Uses the groups of `check_resend`.
 fn check_documented_permissions(cli: Cli<'_>) {
     cli.text("user create ops --password s3cret");
     let ops = Cli { user: Some(("ops", "s3cret")), ..cli };

@@ -1,7 +1,7 @@
 //! Runs the clusters that `deploy/` describes, with the files' own commands, settings, volumes and probes.
 //!
 //! No container engine is involved. Each container is a process with its own network namespace, a read-only root
-//! directory and the image's user. docs/reference/server.md lists what this does not cover.
+//! directory and the image's user. docs/operate/deploy.md lists what this does not cover.
 
 mod cluster;
 mod manifests;

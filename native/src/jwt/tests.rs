@@ -152,7 +152,7 @@ fn documented_settings_admit_only_the_users_of_each_identity_provider() {
     let entra = json!({ "aud": "API_ID", "azp": "CLIENT_ID", "tid": "TENANT", "oid": "7", "groups": groups });
     let cognito = json!({ "aud": null, "client_id": "CLIENT_ID", "token_use": "access" });
     let google = json!({ "aud": "PROJECT", "firebase": firebase("password") });
-    let manual = std::fs::read_to_string("../docs/reference/tokens.md").expect("the token reference");
+    let manual = std::fs::read_to_string("../docs/operate/tokens.md").expect("the page on tokens");
     for (provider, mut claims, id, change) in [
         ("Auth0", auth0, "auth0|7", other_app.clone()),
         ("Keycloak", json!({ "aud": "account", "azp": "CLIENT_ID", "typ": "Bearer" }), "alice", other_app.clone()),

@@ -1,4 +1,4 @@
-//! Tests the procedures in docs/operate/change-the-center.md, and the start position of a mapping.
+//! Tests the procedures in docs/operate/bridge.md#changing-the-center, and the start position of a mapping.
 //!
 //! Each test ends with a new message in every queue. A bridge copies in order, so a duplicate would precede that message.
 

@@ -33,7 +33,7 @@ const RETRY_PERIOD: Duration = Duration::from_mins(1);
     skylark drain broker-b -n '10.0.0.1:9876;10.0.0.2:9876'\n  \
     skylark drain broker-b --undo\n\n\
     List every NameServer. If the command is interrupted, repeat it. When it succeeds, stop the\n\
-    broker's processes. See docs/operate/remove-a-broker.md.")]
+    broker's processes. See docs/operate/grow.md.")]
 pub struct Drain {
     /// Broker name.
     #[arg(value_parser = parse_name)]

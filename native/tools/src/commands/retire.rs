@@ -21,7 +21,7 @@ const PROGRESS_STEP: usize = 100;
     skylark retire broker-b --dry-run\n  \
     skylark retire broker-b -n '10.0.0.1:9876;10.0.0.2:9876'\n\n\
     To remove a broker without loss, use `skylark drain`. The broker must be stopped or draining,\n\
-    except with --dry-run. List every NameServer. See docs/operate/remove-a-broker.md.")]
+    except with --dry-run. List every NameServer. See docs/operate/grow.md.")]
 pub struct Retire {
     /// Broker name.
     #[arg(value_parser = parse_name)]

@@ -157,18 +157,27 @@ fn compatibility_doc_matches_code_table() {
     let old = std::fs::read_to_string(path).expect("docs/reference/compatibility.md");
     let marker = "<!-- The table below is written by `UPDATE=1 cargo test -p skylark-test-cluster --test formats requests::`. -->\n";
     let (preamble, _) = old.split_once(marker).expect("the marker comment above the table");
-    let mut new = format!("{preamble}{marker}\n| code | name | description | sent by | since | supported |\n");
-    new.push_str("|---|---|---|---|---|---|\n");
+    let mut new = format!("{preamble}{marker}\n| Code | Name | Description | Sent by | Since |\n");
+    new.push_str("|---|---|---|---|---|\n");
+    let mut unsupported: Vec<(&str, Vec<String>)> = Vec::new();
     for row in REQUESTS {
-        let support = match row.support {
-            Support::Supported => "yes".to_owned(),
-            Support::Unsupported(reason) => format!("no: {reason}"),
+        let Support::Unsupported(reason) = row.support else {
+            let _ = writeln!(
+                new,
+                "| {} | {} | {} | {} | {} |",
+                row.code, row.name, row.description, row.sent_by, row.since
+            );
+            continue;
         };
-        let _ = writeln!(
-            new,
-            "| {} | {} | {} | {} | {} | {support} |",
-            row.code, row.name, row.description, row.sent_by, row.since
-        );
+        let request = format!("{} ({})", row.name, row.code);
+        match unsupported.iter_mut().find(|(known, _)| *known == reason) {
+            Some((_, requests)) => requests.push(request),
+            None => unsupported.push((reason, vec![request])),
+        }
+    }
+    new.push_str("\n| Unsupported requests | Reason |\n|---|---|\n");
+    for (reason, requests) in unsupported {
+        let _ = writeln!(new, "| {} | {reason} |", requests.join(", "));
     }
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(path, new).expect("docs/reference/compatibility.md is written");

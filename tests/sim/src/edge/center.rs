@@ -1,4 +1,4 @@
-//! The operator who renames, shrinks or moves the center, as docs/operate/change-the-center.md describes.
+//! The operator who renames, shrinks or moves the center, as docs/operate/bridge.md#changing-the-center describes.
 //!
 //! The cluster that a center moves to is its *successor*. It has the three nodes of an edge, and its bridge copies the
 //! center's topics. Faults continue during a change, so the operator checks its earlier steps every second and repeats

@@ -4,4 +4,14 @@
  * Maps a former page to the current one. A name is the file's path without ".md". A target may end with "#section",
  * which is shown unless the link names a section that the current page has.
  */
-export const MOVED: Readonly<Record<string, string>> = {};
+export const MOVED: Readonly<Record<string, string>> = {
+  "docs/operate/change-the-center": "docs/operate/bridge#changing-the-center",
+  "docs/operate/checklist": "docs/operate/production#checklist",
+  "docs/operate/front-door": "docs/operate/deploy#front-door",
+  "docs/operate/gateway": "docs/operate/security#browser-access",
+  "docs/operate/remove-a-broker": "docs/operate/grow#drain-a-group",
+  "docs/reference/administration": "docs/operate/administration",
+  "docs/reference/clusters": "docs/operate/clusters",
+  "docs/reference/migrate": "docs/operate/migrate-from-apache#copy-with-skylark-migrate",
+  "docs/reference/tokens": "docs/operate/tokens",
+};
