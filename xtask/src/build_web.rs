@@ -60,7 +60,7 @@ pub(crate) struct Config {
     target: String,
     /// LLVM's options for link-time optimization.
     pub(crate) llvm_args: String,
-    wasm_opt: Vec<String>,
+    pub(crate) wasm_opt: Vec<String>,
     /// Maximum size of the tarball, in bytes.
     tarball_limit: u64,
     pub(crate) variants: BTreeMap<String, Variant>,

@@ -105,7 +105,8 @@ pub(crate) fn build_wasm(project: &Project, quality: Quality) -> Result<()> {
     let toolchain = WasmToolchain::find_or_set_up(project)?;
     // With the features of the package's development module, the two builds share the core crates.
     let development = ["--features=skylark-core/small,skylark-broker/grpc", "--", "-Cstrip=symbols"];
-    let llvm_args = format!("-Cllvm-args={}", build_web::read_config(project)?.llvm_args);
+    let config = build_web::read_config(project)?;
+    let llvm_args = format!("-Cllvm-args={}", config.llvm_args);
     let options: &[&str] = if quality == Quality::Release { &["--", &llvm_args] } else { &development };
     let compiled = build_web::compile(project, &toolchain, quality, "skylark-sim", "the Lab", options)?;
     let module = wasm_module(project, quality);
@@ -113,9 +114,9 @@ pub(crate) fn build_wasm(project: &Project, quality: Quality) -> Result<()> {
     if quality == Quality::Development {
         return copy_file(&compiled, &module);
     }
-    project.step_if_changed("optimize the Lab", &module, hash_files(&[&compiled])?, || {
-        let options = ["-O2", "--strip-debug", "--strip-producers", "--strip-target-features"];
-        Node::set_up(project)?.optimize(project, &options, &compiled, &module)
+    let inputs = hash_files(&[&compiled, &project.root.join("wasm-pack.toml")])?;
+    project.step_if_changed("optimize the Lab", &module, inputs, || {
+        Node::set_up(project)?.optimize(project, &config.wasm_opt, &compiled, &module)
     })
 }
 

@@ -13,7 +13,22 @@ const [download, setDownload] = createSignal<Download>({ bytes: 0, total: null, 
 
 export { download };
 
-export function downloadModule(response: Response): Promise<WebAssembly.Module> {
+/** The server does not have the module, or has not built it yet. */
+export class Missing extends Error {}
+
+let loading: Promise<WebAssembly.Module> | undefined;
+
+/** Returns the module, which is downloaded once. After a failure, the next call tries again. */
+export function loadModule(): Promise<WebAssembly.Module> {
+  loading ??= fetch(new URL("lab.wasm", document.baseURI), { priority: "low" }).then(compile);
+  loading.catch(() => {
+    loading = undefined;
+  });
+  return loading;
+}
+
+function compile(response: Response): Promise<WebAssembly.Module> {
+  if (!response.ok) throw new Missing(`${response.status}`);
   // For a compressed response, Content-Length is the size before decoding.
   const total = response.headers.has("content-encoding")
     ? null

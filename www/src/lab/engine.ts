@@ -1,6 +1,6 @@
 // The simulator, a wasm module beside the page: lines go in, and how the cluster stands comes out.
 
-import { downloadModule } from "./download.ts";
+import { loadModule } from "./download.ts";
 
 export type Kind = "namesrv" | "broker" | "producer" | "consumer" | "bridge";
 
@@ -107,17 +107,6 @@ interface Exports {
   command(): number;
 }
 
-/** The module has not been built yet, or is not there. */
-export class Missing extends Error {}
-
-let module: Promise<WebAssembly.Module> | undefined;
-
-async function load(): Promise<WebAssembly.Module> {
-  const answer = await fetch(new URL("lab.wasm", document.baseURI));
-  if (!answer.ok) throw new Missing(`${answer.status}`);
-  return downloadModule(answer);
-}
-
 /** One cluster. */
 export class Engine {
   readonly #exports: Exports;
@@ -127,10 +116,7 @@ export class Engine {
   }
 
   static async start(): Promise<Engine> {
-    module ??= load();
-    // The next one tries again.
-    module.catch(() => (module = undefined));
-    const instance = await WebAssembly.instantiate(await module, {});
+    const instance = await WebAssembly.instantiate(await loadModule(), {});
     return new Engine(instance.exports as unknown as Exports);
   }
 

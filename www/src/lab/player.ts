@@ -1,7 +1,8 @@
 // Plays a run: time goes on as fast as one likes, something is done, and a moment of before is made again by running up to it anew.
 
 import { type Accessor, createSignal, onCleanup } from "solid-js";
-import { Engine, type LabEvent, type LabState, Missing, type Moves } from "./engine.ts";
+import { Missing } from "./download.ts";
+import { Engine, type LabEvent, type LabState, type Moves } from "./engine.ts";
 import { addSamples, EMPTY_HISTORY, type History, truncate } from "./history.ts";
 import { beginning, lines, type Run, type Shared } from "./run.ts";
 

@@ -8,6 +8,7 @@ import { route } from "../data/route.ts";
 import { showsCluster } from "../data/route-format.ts";
 import { describe } from "../data/session.ts";
 import { language } from "../i18n/index.ts";
+import { loadModule } from "../lab/download.ts";
 import { ErrorNotice, Loading, Notice } from "../ui/display.tsx";
 import { common } from "../ui/strings.ts";
 import { Toasts } from "../ui/toast.tsx";
@@ -50,6 +51,8 @@ export function Shell(): JSX.Element {
   const isPlayground = createMemo(() => session.choice() === "tab");
   const hasCluster = (): boolean => showsCluster({ ...route(), place: view() });
   const isSimulated = (): boolean => SIMULATED.includes(view()) && !hasCluster();
+  // The simulator is the largest download, so it does not wait for the first page's scripts.
+  createEffect(() => view() === "welcome" && session.host()?.isDev === false && void loadModule());
   createEffect(() => {
     document.documentElement.lang = language() === "zh" ? "zh-CN" : "en";
   });
