@@ -277,6 +277,8 @@ fn event_ids_of_a_lost_broker_stay_valid_after_its_retirement() {
     cli.text("produce inbox old --lite ann");
     let paths = ["/topics/inbox/ann?from=first", "/topics/inbox?from=first"];
     let ids = paths.map(|path| stream(&cluster.node(1).broker, path, &[]).expect("message").id);
+    // A broker reports a new topic to the catalog after it has responded, and `retire` reads the topics from there.
+    crate::catalog::Operator(cli.namesrv.into(), "").settled(3);
     cluster.stop(1);
     cli.text("retire broker-1 --yes");
     cli.text("produce inbox new --lite ann");
