@@ -1,4 +1,4 @@
-// Runs the example of docs/clients/testing.md in Node's test runner and in Vitest.
+// Runs the test broker's example of docs/clients/javascript-brokers.md in Node's test runner and in Vitest.
 
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
@@ -9,8 +9,8 @@ import { dirname, join } from "node:path";
 import { after, test } from "node:test";
 import { folder } from "../../wasm/npm/test/package.mjs";
 
-const guide = readFileSync(new URL("../../docs/clients/testing.md", import.meta.url), "utf8");
-const [, example] = /^```js\n(.*?)^```/ms.exec(guide);
+const guide = readFileSync(new URL("../../docs/clients/javascript-brokers.md", import.meta.url), "utf8");
+const [, example] = /^## A broker in a test\n.*?^```js\n(.*?)^```/ms.exec(guide);
 const vitest = dirname(createRequire(import.meta.url).resolve("vitest/package.json"));
 const project = mkdtempSync(join(tmpdir(), "skylark-runners-"));
 after(() => rmSync(project, { recursive: true }));

@@ -142,7 +142,7 @@ def run(request):
 
 def serve(request):
     # If a route arrives before the client registers its callback, the client opens its Telemetry stream on this thread.
-    # That fails unless the thread has an event loop, which need not run. See "Known problems" in docs/reference/grpc.md.
+    # That fails unless the thread has an event loop, which need not run. See "Known problems" in docs/clients/grpc.md.
     asyncio.set_event_loop(idle_loop)
     try:
         emit(to=request["id"], result=run(request))
