@@ -22,6 +22,7 @@ mod native;
 mod node;
 mod play;
 mod project;
+mod readme;
 mod sim;
 mod soak;
 mod terminology;

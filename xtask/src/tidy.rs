@@ -1,12 +1,12 @@
 //! `cargo xtask tidy`: checks the project conventions that can be checked automatically.
 //!
 //! Each rule is a function from a file's path and text to a list of violations, so it can be unit tested. Larger checks
-//! have their own modules: `client_exports`, `floors`, `guarantees`, `import_cycles`, `links`, `lint` and `terminology`.
-//! Tidy reads all files that git tracks or would add. CONTRIBUTING.md and ARCHITECTURE.md explain the rules. Formatting and
-//! lints are left to rustfmt, Clippy and Biome.
+//! have their own modules: `client_exports`, `floors`, `guarantees`, `import_cycles`, `links`, `lint`, `readme` and
+//! `terminology`. Tidy reads all files that git tracks or would add. CONTRIBUTING.md and ARCHITECTURE.md explain the
+//! rules. Formatting and lints are left to rustfmt, Clippy and Biome.
 
 use crate::project::{Project, stdout_of};
-use crate::{client_exports, floors, guarantees, import_cycles, links, lint, terminology};
+use crate::{client_exports, floors, guarantees, import_cycles, links, lint, readme, terminology};
 use anyhow::{Context, Result, bail};
 use std::fs;
 
@@ -53,6 +53,7 @@ pub(crate) fn check(project: &Project) -> Result<()> {
     violations.extend(import_cycles::check(&files));
     violations.extend(floors::check(&files));
     violations.extend(links::check(&files, &paths));
+    violations.extend(readme::check(&files));
     violations.extend(lint::check_exemptions(&files));
     for (path, text) in &files {
         violations.extend(RULES.iter().flat_map(|rule| rule(path, text)).map(|violation| (path.as_str(), violation)));
