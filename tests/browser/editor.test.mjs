@@ -231,7 +231,7 @@ for (const [mode, count] of Object.entries(NODE_COUNTS)) {
         await buttons.nth(left - 1).waitFor({ state: "detached" });
       }
       await page
-        .locator(`[data-health="${health}"] + .map-power`)
+        .locator(`[data-health="${health}"] + [data-action]`)
         .nth(count - 1)
         .waitFor();
       if (action === "kill") await editor.expect(byId("attention"), /The console is disconnected/);

@@ -59,7 +59,7 @@ test("the console explains failures, and offers their remedies", async (t) => {
     await expectText(byId("stat-retrying"), /\b6$/);
     await check("failing");
     await goTo(page, { place: "map" });
-    await expectText(page.locator('[data-card="group"][data-health="down"]'), /payments[\s\S]*Failing/);
+    await expectText(page.locator('[data-node^="group:"][data-health="down"]'), /payments[\s\S]*Failing/);
     await check("map");
   });
 

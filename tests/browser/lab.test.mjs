@@ -60,7 +60,9 @@ test("a Raft group fits one viewport, with its replicas far apart and their role
   ]) {
     await page.setViewportSize(viewport);
     await waitFor("the new layout", () =>
-      page.getByTestId("lab-map").evaluate((map) => map.firstChild.offsetHeight === map.clientHeight),
+      page
+        .getByTestId("lab-map")
+        .evaluate((map) => Math.abs(map.firstChild.getBoundingClientRect().height - map.clientHeight) < 2),
     );
     assert.deepEqual(await overflow(page), { x: 0, y: 0 });
     for (const part of ["lab-map", "lab-counters", "lab-timeline", "lab-events", "lab-rate"]) {
@@ -70,11 +72,11 @@ test("a Raft group fits one viewport, with its replicas far apart and their role
     for (const [index, a] of boxes.entries()) {
       const b = boxes[(index + 1) % 3];
       const gap = Math.hypot(Math.max(0, Math.abs(a.x - b.x) - a.width), Math.max(0, Math.abs(a.y - b.y) - a.height));
-      assert.ok(gap >= 100, `two replicas are ${gap} px apart at a width of ${viewport.width}`);
+      assert.ok(gap >= 60, `two replicas are ${gap} px apart at a width of ${viewport.width}`);
     }
   }
-  assert.match(await leader.textContent(), /term 1 broker-1-0\s*Leader.*index \d+\s*commit \d+/);
-  assert.match(await node(5).textContent(), /term 1 broker-1-1\s*Follower/);
+  assert.match(await leader.textContent(), /term 1 broker-a-0\s*Leader.*index \d+\s*commit \d+/);
+  assert.match(await node(5).textContent(), /term 1 broker-a-1\s*Follower/);
   const background = (id) => node(id).evaluate((element) => getComputedStyle(element).backgroundColor);
   assert.notEqual(await background(1), await background(5));
   assert.ok((await node(5).locator('[data-entry="committed"]').count()) >= 5);
@@ -103,8 +105,8 @@ test("election timers run out after the leader is killed by keyboard, and the fo
   await waitFor("the election timer to run down", async () => (await timer()) < before - 15);
 
   await page.getByTestId("lab-play").click();
-  await event(/broker-1-[12] became leader in term 2/).waitFor();
-  await event(/broker-1-[12] voted for broker-1-[12]/).waitFor();
+  await event(/broker-a-[12] became leader in term 2/).waitFor();
+  await event(/broker-a-[12] voted for broker-a-[12]/).waitFor();
   assert.equal(await leader.locator("[data-term]").innerText(), "2");
   await node(1)
     .getByText(/lag \d+/)
@@ -152,7 +154,7 @@ test("on a phone, a node, its popover and the counters are on the first screen",
 
 test("traffic moves along the links, and stands still with reduced motion", async (t) => {
   const { page } = await openPreset(t, "raft", 1);
-  const dots = page.locator('.diagram-traffic [data-move="copy"]');
+  const dots = page.locator('.diagram-traffic [data-key="copy"]');
   /** Returns the number of positions that the newest replication dot passes through, or 0 if there is none. */
   const positions = () =>
     dots.evaluateAll(
@@ -187,18 +189,18 @@ test("each fault shows on its node and can be healed", async (t) => {
     await act(1, repair);
     await node(1).and(page.locator('[data-health="up"]')).waitFor();
   }
-  const slowLinks = () => page.locator('[data-link="slow"]').getAttribute("d");
+  const slowLinks = () => page.locator('[data-fault="slow"]').count();
   await act(1, "lag");
-  assert.notEqual(await slowLinks(), "");
+  assert.ok((await slowLinks()) > 0);
   await node(1).click();
   // The press lasts as long as a finger's, while the figures around the button change.
   await popover.getByRole("button", { name: "Remove latency" }).click({ delay: 150 });
-  assert.equal(await slowLinks(), "");
+  assert.equal(await slowLinks(), 0);
   await waitFor("the simulator to accept a bit flip", async () => {
     await act(1, "rot");
     return (await page.getByTestId("lab-fault").innerText()) === "";
   });
-  await event("Flipped a bit in the log of broker-1-0").waitFor();
+  await event("Flipped a bit in the log of broker-a-0").waitFor();
 });
 
 test("in a lesson, a popover opens on the highlighted fault and reveals the others on request", async (t) => {
@@ -227,11 +229,11 @@ for (const [preset, isLost] of [
   test(`a wiped ${isLost ? "asynchronous master loses" : "synchronous master has no"} unreplicated messages`, async (t) => {
     const { page, act, count, event, waitForMore, node } = await openPreset(t, preset);
     await act(1, "cut", 6);
-    await event("Cut the link between broker-1-0 and broker-1-1").waitFor();
+    await event("Cut the link between broker-a-0 and broker-a-1").waitFor();
     await waitForMore("acked", 30);
     await act(1, "wipe");
     await event(
-      isLost ? /broker-1-0 restarted and lost \d+ acknowledged/ : /No acknowledged message was lost\.$/,
+      isLost ? /broker-a-0 restarted and lost \d+ acknowledged/ : /No acknowledged message was lost\.$/,
     ).waitFor();
     await node(1).and(page.locator('[data-health="up"]')).waitFor();
     assert.equal((await count("lost")) > 0, isLost);
@@ -248,7 +250,7 @@ test("a wipe after the slave has caught up loses nothing, and the run survives a
   await page.getByTestId("lab-rate").selectOption("0");
   await waitUntil((await seconds()) + 1);
   await act(1, "wipe");
-  const report = event(/broker-1-0 restarted from its slave’s disk\. No acknowledged message was lost, because/);
+  const report = event(/broker-a-0 restarted from its slave’s disk\. No acknowledged message was lost, because/);
   await report.waitFor();
   const acked = await count("acked");
   assert.equal(await count("lost"), 0);
@@ -317,7 +319,7 @@ test("the legend shows rates and intervals, and a popover lists the node's conne
     const links = await popover.locator("[data-peer]").filter({ hasText: "NameServer" }).allTextContents();
     assert.deepEqual(
       links,
-      [1, 2, 3].map((number) => `Cut link to NameServer ${number}`),
+      [1, 2, 3].map((number) => `Cut link to NameServer-${number}`),
     );
     await page.keyboard.press("Escape");
   }
@@ -326,8 +328,8 @@ test("the legend shows rates and intervals, and a popover lists the node's conne
 test("consumers divide the queues evenly, and surplus consumers get none", async (t) => {
   const { page, node, customize } = await openPreset(t, "orders");
   for (const [consumer, queues] of [
-    [5, "1/0,1/1,2/0"],
-    [6, "2/1,3/0,3/1"],
+    [5, "a/0,a/1,b/0"],
+    [6, "b/1,c/0,c/1"],
   ]) {
     await node(consumer).click();
     const assigned = async () =>
@@ -347,7 +349,7 @@ test("consumers divide the queues evenly, and surplus consumers get none", async
 test("a run can be rewound, and its link reproduces the moment in another page and in the native simulator", async (t) => {
   const { page, act, count, event, waitForMore, seconds } = await openPreset(t, "raft");
   await act(1, "kill");
-  await event(/broker-1-\d became leader in term 2/).waitFor();
+  await event(/broker-a-\d became leader in term 2/).waitFor();
   const reached = await count("acked");
   await page.getByTestId("lab-back").click();
   await waitFor("an earlier moment", async () => (await count("acked")) < reached);

@@ -99,7 +99,7 @@ for (const locale of process.env.SKYLARK_SOAK ? ["en-US", "zh-CN"] : ["en-US"]) 
     for (const [name, steps] of Object.entries(STEPS).slice(0, LESSON_COUNT)) {
       await page.waitForURL(new RegExp(`lesson=${name}$`));
       await page.getByTestId("lesson-begin").waitFor();
-      if (name === "roles") assert.equal(await page.getByTestId("flow").locator("[data-arrow]").count(), 5);
+      if (name === "roles") assert.equal(await page.getByTestId("flow").locator("[data-from]").count(), 5);
       await begin(page);
       titles.add(await page.title());
       for (let step = 0; step < steps; step++) {

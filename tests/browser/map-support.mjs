@@ -31,12 +31,12 @@ export async function exploreTopic(page, { operator, client }) {
     const { queues } = await operator.describeTopic("mapped");
 
     await page.getByTestId("open-map").click();
-    await expectText(page.locator('[data-kind="namesrv"]'), /NameServer\s+\S+:\d+/);
+    await expectText(page.locator('[data-kind="namesrv"]'), /NameServer-1\s+\S+:\d+/);
     await page.locator('[data-role="master"]').first().waitFor();
     await page.getByTestId("map-topic").selectOption("mapped");
     const owned = queues.map((_, number) => `Queue-${number}\\s+Consumer-1`).join("\\s+");
     await expectText(page.locator('[data-kind="queue"]'), new RegExp(`^${owned}$`));
-    await expectText(page.locator('[data-card="consumer"]'), /^Consumer-1\s+Q0, Q1/);
+    await expectText(page.locator('[data-node^="consumer:"]'), /^Consumer-1\s+Q0, Q1/);
     const link = await page.locator('[data-kind="queue"]').last().getAttribute("href");
     assert.equal(link, `#place=topics&topic=mapped&broker=${queues.at(-1).queue.broker}&queue=1`);
     assert.deepEqual(await page.getByTestId("error").allInnerTexts(), []);

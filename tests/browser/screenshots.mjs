@@ -53,7 +53,7 @@ test("the map of a Raft group with two edges", async (t) => {
   const { page } = await openConsole(browser, cluster, { place: "map" }, { viewport: { width: 1400, height: 760 } });
   await page.getByRole("button", { name: "Load sample traffic" }).click();
   for (const name of ["shop-berlin", "shop-lyon"]) await startShop(t, cluster, name);
-  await page.locator('[data-card="edge"][title*="/s"]').nth(1).waitFor({ timeout: 120_000 });
+  await page.locator('[data-node^="edge:"][title*="/s"]').nth(1).waitFor({ timeout: 120_000 });
   await save(page, "map.png");
 });
 

@@ -1,13 +1,13 @@
-// The Lab's logic without a browser: links, traffic rates, the timeline's history, quorums, log bars and the layout.
+// The Lab's logic without a browser: links, traffic rates, the timeline's history, quorums, log bars and drawn links.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { Kind, LabNode, LabState, Moves, RaftState, Sample } from "../src/lab/engine.ts";
+import type { LabNode, LabState, Moves, RaftState, Sample } from "../src/lab/engine.ts";
 import { addSamples, EMPTY_HISTORY, INTERVALS, intervalsOf, truncate } from "../src/lab/history.ts";
 import { Often } from "../src/lab/often.ts";
 import { beginning, lines, read, type Shared, write } from "../src/lab/run.ts";
 import { isUplinkCut } from "../src/lab/uplink.ts";
-import { layOut } from "../src/views/lab/layout.ts";
+import { trafficLinks } from "../src/views/lab/links.ts";
 import { groupStatus, logCells, newestIndex } from "../src/views/lab/topology.ts";
 
 const shared: Shared = {
@@ -149,61 +149,6 @@ test("log bars show each entry's term and end at the most up-to-date log", () =>
   );
 });
 
-test("no two nodes overlap, and none leaves the diagram, in any cluster at any size", () => {
-  const sizes = [
-    [326, 380],
-    [372, 380],
-    [545, 416],
-    [668, 390],
-    [728, 400],
-    [850, 590],
-    [1014, 328],
-    [1400, 800],
-  ] as const;
-  const counts = [
-    [1, 1, 2],
-    [3, 1, 1],
-    [1, 1, 0],
-    [1, 1, 6],
-    [2, 5, 12],
-    [9, 99, 99],
-  ] as const;
-  for (const [namesrvs, producers, consumers] of counts) {
-    for (const [brokers, replicas] of [1, 2, 3, 4, 9].flatMap((brokers) =>
-      [1, 2, 3, 5].map((replicas) => [brokers, replicas] as const),
-    )) {
-      const kinds: Kind[] = Object.entries({
-        namesrv: namesrvs,
-        producer: producers,
-        consumer: consumers,
-        broker: brokers * replicas,
-      }).flatMap(([kind, count]) => Array<Kind>(count).fill(kind as Kind));
-      const nodes = kinds.map(
-        (kind, node): LabNode => ({ node, kind, runs: true, ...(kind === "broker" && { name: `${node % brokers}` }) }),
-      );
-      for (const [width, height] of sizes) {
-        const layout = layOut(nodes, { width, height });
-        const boxes = [...layout.boxes.values()];
-        const label = JSON.stringify({ namesrvs, producers, consumers, brokers, replicas, width });
-        assert.equal(boxes.length, nodes.length, label);
-        for (const [index, a] of boxes.entries()) {
-          assert.ok(
-            a.x >= a.width / 2 &&
-              a.x + a.width / 2 <= width &&
-              a.y >= a.height / 2 &&
-              a.y + a.height / 2 <= layout.height,
-            label,
-          );
-          const overlaps = boxes
-            .slice(0, index)
-            .some((b) => 2 * Math.abs(a.x - b.x) < a.width + b.width && 2 * Math.abs(a.y - b.y) < a.height + b.height);
-          assert.ok(!overlaps, label);
-        }
-      }
-    }
-  }
-});
-
 const EDGE: readonly LabNode[] = (
   [
     ["namesrv", "center"],
@@ -216,22 +161,33 @@ const EDGE: readonly LabNode[] = (
   ] as const
 ).map(([kind, site], node) => ({ node, kind, site, runs: true }));
 
-test("the nodes of an edge cluster are inside their sites, and do not overlap", () => {
-  for (const width of [304, 380, 539, 540, 719, 720, 1500]) {
-    for (const height of [200, 400, 900]) {
-      const { boxes, sites } = layOut(EDGE, { width, height });
-      for (const { node, site = "center" } of EDGE) {
-        const [box, area, where] = [boxes.get(node), sites?.[site], `node ${node} at ${width}x${height}`];
-        assert.ok(box && area, where);
-        assert.ok(2 * Math.abs(box.x - area.x - area.width / 2) + box.width <= area.width, where);
-        assert.ok(2 * Math.abs(box.y - area.y - area.height / 2) + box.height <= area.height, where);
-        for (const other of [...boxes.values()].slice(node + 1)) {
-          const isBeside = 2 * Math.abs(box.x - other.x) >= box.width + other.width;
-          assert.ok(isBeside || 2 * Math.abs(box.y - other.y) >= box.height + other.height, where);
-        }
-      }
-    }
-  }
+test("a link ends at the broker that carries its traffic, and a stopped broker has only closed links", () => {
+  const clients = (["producer", "consumer"] as const).map((kind, index) => ({ node: 3 + index, kind, runs: true }));
+  const nodes = [{ ...broker(0), runs: false }, broker(1), broker(2, { role: "leader" }), ...clients];
+  const links = [
+    [0, 3],
+    [1, 2],
+    [1, 3],
+    [1, 4],
+    [2, 3],
+    [2, 4],
+  ];
+  const often = new Often();
+  often.add(
+    [
+      [3, 0, "send", 5, 0],
+      [3, 2, "send", 20, 0],
+      [2, 4, "deliver", 10, 0],
+    ],
+    0,
+    1_000,
+  );
+  assert.deepEqual(
+    trafficLinks({ nodes, links, broken: [] } as unknown as LabState, often.perLink()).map(
+      ({ from, to, kind, rate, fault = "open" }) => `${from} ${to} ${kind} ${rate} ${fault}`,
+    ),
+    ["2 0 copy 0 closed", "2 1 copy 0 open", "3 2 send 20 open", "2 4 deliver 10 open"],
+  );
 });
 
 test("the uplink is cut only if the bridge cannot reach the center's broker", () => {

@@ -81,9 +81,14 @@ test("a consumer that is shutting down is no longer highlighted", () => {
 
 test("the steps name controls exactly as they are labeled", () => {
   for (const [language, lessons] of Object.entries({ en: lessonsEn, zh: lessonsZh })) {
-    const files = [`lab/strings.${language}.ts`, "lessons/strings.ts", "lessons/storage.tsx"];
+    const files = [
+      `lab/strings.${language}.ts`,
+      "lessons/strings.ts",
+      "lessons/storage.tsx",
+      "../ui/diagram/strings.ts",
+    ];
     const source = files.map((file) => read(`www/src/views/${file}`)).join("");
-    const labels = source.replaceAll(/\$\{peer\}/g, "broker-1-1").replaceAll("`", '"');
+    const labels = source.replaceAll(/\$\{peer\}/g, "broker-a-1").replaceAll("`", '"');
     for (const { instruction } of Object.values<LessonText>(lessons).flatMap(({ steps }) => steps)) {
       const names = [...instruction.matchAll(/\*\*(.+?)\*\*/g)].map(([, name]) => name);
       assert.notDeepEqual(names, [], `"${instruction}" names no control`);

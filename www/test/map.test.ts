@@ -1,4 +1,4 @@
-// The live map without a browser: grouping, queue numbers, the layout, and the topology for the Lab.
+// The live map without a browser: grouping, queue numbers, links, and the topology for the Lab.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -8,10 +8,7 @@ import { type ClusterEvent, mergeEvents } from "../src/data/monitor/events.ts";
 import type { GroupSummary } from "../src/data/monitor/index.ts";
 
 import { formatTopology, parseTopology } from "../src/lab/from-map.ts";
-import type { Area } from "../src/ui/diagram/geometry.ts";
-import { pathOf } from "../src/ui/diagram/routing.ts";
-import { layOutMap } from "../src/views/map/layout.ts";
-import { connect } from "../src/views/map/links.ts";
+import { trafficLinks } from "../src/views/map/links.ts";
 import { buildModel, LIMITS, labTopology, type Snapshot } from "../src/views/map/model.ts";
 import { groupQueues, listQueues, numberQueues } from "../src/views/map/queues.ts";
 
@@ -109,7 +106,7 @@ test("grouping 500 groups and 1,000 edges keeps every total and all trouble visi
   );
   const rest = cards.groups.at(-1);
   assert.ok(rest?.kind === "more");
-  assert.deepEqual([rest.count, rest.troubled, rest.health, rest.rate, rest.lag], [492, 2, "faulty", 492, 201]);
+  assert.deepEqual([rest.rest.length, rest.troubled, rest.health, rest.rate, rest.lag], [492, 2, "faulty", 492, 201]);
   assert.deepEqual(
     cards.edges.map(({ to, health, lag }) => `${to.health} ${health} ${lag}`),
     ["healthy up 1970", "behind faulty 10", "offline down null"],
@@ -143,34 +140,39 @@ test("queues are numbered across brokers, and merge into ranges beyond a limit",
   assert.equal(ranges.map(({ owner }) => owner).join(), "1,2,several");
 });
 
-test("nodes and labels fit the map and never overlap, at every size", () => {
-  const overlaps = (a: Area, b: Area): boolean =>
-    a.x < b.x + b.width && b.x < a.x + a.width && a.y < b.y + b.height && b.y < a.y + a.height;
-  const snapshots = [0, 1, 3, 10].flatMap((names) => [1, 2, 3, 5, 7].map((n) => cluster(names, n, times(n, group), n)));
-  for (const snapshot of [...snapshots, large(7)]) {
-    const queues = numberQueues("t", route(snapshot.sets.length, 16), group(0), new Map([["t/b0/0", "c0"]]));
-    for (const topic of [undefined, { name: "t", group: group(0), queues }]) {
-      const model = buildModel({ ...snapshot, topic });
-      for (const width of [326, 700, 900, 1134, 2200]) {
-        const layout = layOutMap(model, width);
-        const { links, labels } = connect(model, layout);
-        const areas = [
-          ...layout.nodes.values(),
-          ...labels.map(({ x, y }) => ({ x: x - 26, y: y - 9, width: 52, height: 18 })),
-        ];
-        for (const area of areas) {
-          const where = JSON.stringify([width, model.sets.length, model.sets[0]?.nodes.length, area]);
-          assert.ok(
-            area.width >= 24 && area.x >= 0 && area.x + area.width <= width && area.y + area.height <= layout.height,
-            where,
-          );
-          assert.ok(!areas.some((other) => other !== area && overlaps(area, other)), where);
-        }
-        assert.doesNotMatch(pathOf(links.flatMap(({ curves }) => curves)), /NaN/);
-      }
-    }
-  }
-  assert.ok(layOutMap(buildModel(large()), 1134).height < 900);
+test("offline groups never displace a running group", () => {
+  const offline = times(20, (n) => ({ ...group(n, 5), members: [] }));
+  const model = buildModel(cluster(1, 1, [...offline, group(99)]));
+  assert.deepEqual(
+    [model.cards.groups.map(({ id }) => id), model.cards.offline.length],
+    [["group:g99"], LIMITS.offline],
+  );
+  assert.deepEqual(
+    trafficLinks(model).flatMap(({ kind, to }) => (kind === "deliver" ? to : [])),
+    ["group:g99"],
+  );
+});
+
+test("a master that is down has no traffic, although its name still has a rate", () => {
+  const snapshot = cluster(2, 2, [group(0)]);
+  const linksWith = (getTransferredTps: string): string[] => {
+    const sets = snapshot.sets.map((set, index) => {
+      const nodes = set.nodes.map(
+        (node) => ({ ...node, info: { getTransferredTps }, state: node.id === 0 ? "down" : "up" }) as const,
+      );
+      return index === 0 ? { ...set, nodes, master: null } : set;
+    });
+    return trafficLinks(buildModel({ ...snapshot, sets })).map(
+      ({ kind, from, to, rate }) => `${kind} ${from} ${to} ${rate}`,
+    );
+  };
+  assert.deepEqual(linksWith("0.000"), [
+    "copy broker:b0/h0:0 broker:b0/h0:1 0",
+    "copy broker:b1/h1:0 broker:b1/h1:1 5",
+    "deliver broker:b1/h1:0 group:g0 5",
+    "send producers broker:b1/h1:0 5",
+  ]);
+  assert.ok(linksWith("4.000").includes("deliver broker:b0/h0:1 group:g0 5"));
 });
 
 test("the Lab gets the same topology, or the closest one within its limits", () => {

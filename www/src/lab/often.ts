@@ -44,6 +44,17 @@ export class Often {
     return time === 0 ? 0 : (count * 1000) / time;
   }
 
+  /** Returns the rate of each kind of traffic between two nodes, by "SENDER RECEIVER KIND". */
+  perLink(): ReadonlyMap<string, number> {
+    const time = (this.#pieces.at(-1)?.to ?? 0) - (this.#pieces[0]?.from ?? 0);
+    const rates = new Map<string, number>();
+    for (const [from, to, kind, count] of time === 0 ? [] : this.#pieces.flatMap(({ moves }) => moves)) {
+      const link = `${from} ${to} ${kind}`;
+      rates.set(link, (rates.get(link) ?? 0) + (count * 1000) / time);
+    }
+    return rates;
+  }
+
   /** Returns the interval between two events of this kind with the same sender and receiver, in seconds; null if it is not known yet. */
   every(what: Move): number | null {
     const ms = this.#every.get(what);

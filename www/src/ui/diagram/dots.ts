@@ -1,38 +1,48 @@
-// Dots that travel along links. The browser's compositor moves them, without any script.
+// Dots that travel along links. The browser's compositor moves them, without script, layout or paint.
 
 import { onCleanup } from "solid-js";
-import { type Curve, distance, pointOn } from "./routing.ts";
+import { type Curve, distance, pointOn } from "./geometry.ts";
+import type { Link } from "./model.ts";
 
-/** The positions of an animation's keyframes on its curve. */
-const STOPS = Array.from({ length: 9 }, (_, index) => index / 8);
-export const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
+/** Sends a dot from one node to another after a delay in ms. `kind` selects its color. */
+export type Launch = (from: string, to: string, kind: string, delay?: number) => void;
 
-export interface Dots {
-  readonly layer: HTMLElement;
-  /** Sends one dot along consecutive curves. `kind` selects its color. */
-  launch(kind: string, curves: readonly Curve[], timing: KeyframeAnimationOptions): void;
+export const TRAVEL_MS = 600;
+/** The most dots that a link gets per pulse. They leave one after the other. */
+const DOTS_PER_PULSE = 4;
+/** The positions of an animation's keyframes on each curve. */
+const STOPS = [0, 0.25, 0.5, 0.75, 1];
+const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
+
+export function launchDot(layer: HTMLElement, kind: string, curves: readonly Curve[], delay: number): void {
+  if (document.hidden || curves.length === 0) return;
+  const dot = layer.appendChild(document.createElement("i"));
+  dot.setAttribute("data-key", kind);
+  dot.animate(keyframesOf(curves), { duration: TRAVEL_MS, delay }).onfinish = () => dot.remove();
 }
 
-export function createDots(): Dots {
-  const layer = document.createElement("div");
-  layer.className = "diagram-traffic";
-  // A resize moves the links away from the dots that are in flight.
-  const resizes = new ResizeObserver(() => layer.replaceChildren());
-  resizes.observe(layer);
-  onCleanup(() => resizes.disconnect());
-  return {
-    layer,
-    launch(kind, curves, timing) {
-      const dot = layer.appendChild(document.createElement("i"));
-      dot.setAttribute("data-move", kind);
-      dot.animate(keyframesOf(curves), timing).onfinish = () => dot.remove();
-    },
-  };
+/**
+ * Animates links of which only the rate is known. The number of dots grows with the logarithm of the rate. All links
+ * pulse together, so that with light traffic the browser draws no frames between two pulses.
+ */
+export function pulse(links: () => readonly Link[], launch: Launch): void {
+  const timer = setInterval(() => {
+    if (reducedMotion.matches) return;
+    for (const { from, to, kind, rate } of links()) {
+      const count = rate ? Math.min(DOTS_PER_PULSE, 1 + 2 * Math.log10(Math.max(1, rate))) : 0;
+      // A message reaches its broker before it moves on.
+      const first = kind === "send" ? 0 : 1;
+      for (let dot = 0; dot < Math.floor(count); dot++) launch(from, to, kind, (first + dot) * TRAVEL_MS);
+    }
+  }, DOTS_PER_PULSE * TRAVEL_MS);
+  onCleanup(() => clearInterval(timer));
 }
 
 /** Returns keyframes for a constant speed. With reduced motion, the dot stands still near the sender. */
 function keyframesOf(curves: readonly Curve[]): Keyframe[] {
-  const points = curves.flatMap((curve) => (reducedMotion.matches ? [0.3, 0.3] : STOPS).map((t) => pointOn(curve, t)));
+  const points = reducedMotion.matches
+    ? curves.slice(0, 1).flatMap((curve) => [pointOn(curve, 0.6), pointOn(curve, 0.6)])
+    : curves.flatMap((curve) => STOPS.map((t) => pointOn(curve, t)));
   let length = 0;
   const stops = points.map((point, index) => {
     length += distance(points[index - 1] ?? point, point);

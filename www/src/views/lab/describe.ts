@@ -5,23 +5,22 @@ import { promised } from "../../lab/clusters.ts";
 import type { LabEvent, LabNode, LabState } from "../../lab/engine.ts";
 import type { Fault } from "../../lab/player.ts";
 import type { Run } from "../../lab/run.ts";
+import { brokerName, numberedName } from "../../ui/diagram/model.ts";
 import { text } from "./strings.ts";
 
-const KIND_NAMES = { namesrv: "NameServer", producer: "Producer", consumer: "Consumer" } as const;
+/** Returns the name that the demo cluster would give to a simulated broker name, such as broker-a for broker-1. */
+export function setName(nodes: readonly LabNode[], name: string | undefined): string {
+  const index = [...new Set(nodes.flatMap((node) => node.name ?? []))].indexOf(name ?? "");
+  return `broker-${String.fromCharCode("a".charCodeAt(0) + index)}`;
+}
 
-/** Returns the name of each node, by id. Brokers that share a name get their replica number as a suffix. */
+/** Returns the name of each node, by id. */
 export function nodeNames({ nodes }: Pick<LabState, "nodes">): readonly string[] {
-  const sizes = new Map<string, number>();
-  const positions = nodes.map(({ kind, name = kind }) => {
-    const position = sizes.get(name) ?? 0;
-    sizes.set(name, position + 1);
-    return position;
-  });
-  return nodes.map(({ kind, name = kind }, id) => {
-    const position = positions[id] ?? 0;
-    if (kind === "bridge") return "Bridge";
-    if (kind !== "broker") return `${KIND_NAMES[kind]} ${position + 1}`;
-    return sizes.get(name) === 1 ? name : `${name}-${position}`;
+  return nodes.map((node) => {
+    if (node.kind === "bridge") return "Bridge";
+    const peers = nodes.filter(({ kind, name }) => kind === node.kind && name === node.name);
+    if (node.kind !== "broker") return numberedName(node.kind, peers.indexOf(node) + 1);
+    return brokerName(setName(nodes, node.name), peers.indexOf(node), peers.length);
   });
 }
 

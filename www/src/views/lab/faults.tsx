@@ -5,7 +5,8 @@ import X from "lucide-solid/icons/x";
 import { createMemo, createSignal, For, Index, type JSX, Show } from "solid-js";
 import { f } from "../../i18n/index.ts";
 import type { LabNode, LabState } from "../../lab/engine.ts";
-import { describeFaults, describeLoad } from "./describe.ts";
+import { diagramText } from "../../ui/diagram/strings.ts";
+import { describeFaults, describeLoad, setName } from "./describe.ts";
 import type { FaultAction, NodeHighlight } from "./highlight.ts";
 import { text } from "./strings.ts";
 import { hasLinkFault, isolatedNodes, linkKind, raftOf, replicasOf, roleOf } from "./topology.ts";
@@ -172,7 +173,9 @@ function Details(props: { readonly state: LabState; readonly node: LabNode }): J
       <Show when={props.node.runs && props.node.kind === "consumer"}>
         <p>{text().node.received(f().count(props.node.count ?? 0))}</p>
         <ul class="lab-queues" aria-label={text().node.assigned}>
-          <For each={props.node.queues}>{(queue) => <li>{queue}</li>}</For>
+          <For each={props.node.queues}>
+            {(queue) => <li>{queue.replace(/broker-\w+/, (name) => setName(props.state.nodes, name))}</li>}
+          </For>
         </ul>
       </Show>
       <Show when={props.node.runs && props.node.kind === "broker"}>
@@ -207,7 +210,7 @@ function sectionsOf(state: LabState, node: LabNode, isIsolated: boolean): readon
   const fault = (command: FaultAction, label: string): Action => ({ command, label });
   const repair = (command: FaultAction, label: string): Action => ({ command, label, isRepair: true });
   const pause = node.paused ? repair("resume", words.resume) : fault("pause", words.pause);
-  const process = [fault("kill", words.kill), fault("power", words.power), fault("stop", words.stop), pause];
+  const process = [fault("kill", diagramText().kill), fault("power", words.power), fault("stop", words.stop), pause];
   const network = [
     isIsolated ? repair("join", words.reconnect) : fault("cut", words.isolate),
     hasLinkFault(state, "slow", node.node)
@@ -227,7 +230,7 @@ function sectionsOf(state: LabState, node: LabNode, isIsolated: boolean): readon
         ]
       : [{ ...repair("clock", words.clockReset), value: -node.clock }];
   const sections: readonly Section[] = [
-    { title: "process", actions: node.runs ? process : [repair("start", words.start)] },
+    { title: "process", actions: node.runs ? process : [repair("start", diagramText().start)] },
     { title: "network", actions: network },
     { title: "disk", actions: node.kind === "broker" ? disk : [] },
     // The simulator requires the clocks of a Raft group to stay roughly in sync.

@@ -1,19 +1,16 @@
-// The diagram with its overlays: the Raft group's status, download and replay progress, and errors.
+// The diagram with its overlays: download and replay progress, and errors.
 
-import { createMemo, type JSX, Show } from "solid-js";
+import { type JSX, Show } from "solid-js";
 import { f } from "../../i18n/index.ts";
 import { download } from "../../lab/download.ts";
-import type { LabState } from "../../lab/engine.ts";
 import type { Player } from "../../lab/player.ts";
 import { BridgePanel } from "./bridge.tsx";
 import { describeError } from "./describe.ts";
-import { Diagram } from "./diagram.tsx";
+import { LabDiagram } from "./diagram.tsx";
 import type { Highlight } from "./highlight.ts";
 import { text } from "./strings.ts";
-import { groupStatus, raftOf, replicaGroups } from "./topology.ts";
 import "./lab.css";
-import "./diagram.css";
-import "./node.css";
+import "./scene.css";
 import "./faults.css";
 
 export function Scene(props: {
@@ -41,13 +38,12 @@ export function Scene(props: {
       >
         {(state) => (
           <>
-            <QuorumStatus state={state()} />
             <Show when={state().bridge}>
               {(bridge) => (
                 <BridgePanel state={state()} bridge={bridge()} highlight={props.highlight} onCommand={player.act} />
               )}
             </Show>
-            <Diagram player={player} state={state()} highlight={props.highlight} />
+            <LabDiagram player={player} state={state()} highlight={props.highlight} />
             <Show when={player.replay()}>
               {(part) => <progress class="lab-replay" value={part()} aria-label={text().loading.replay} />}
             </Show>
@@ -75,34 +71,5 @@ function Loading(props: { readonly player: Player }): JSX.Element {
       </Show>
       <span>{download().bytes === 0 || download().isComplete ? "" : f().bytes(download().bytes)}</span>
     </div>
-  );
-}
-
-/** Shows whether the Raft group can commit. Of several groups, it shows the one in the worst state. */
-function QuorumStatus(props: { readonly state: LabState }): JSX.Element {
-  const worst = createMemo(() => {
-    const groups = replicaGroups(props.state.nodes).filter((group) => group.some((node) => raftOf(node) !== undefined));
-    const statuses = groups.map((group) => ({
-      ...groupStatus(props.state, group),
-      name: groups.length > 1 ? `${group[0]?.name}: ` : "",
-    }));
-    return statuses.sort(
-      (a, b) => a.reachable - b.reachable || Number(a.kind === "serving") - Number(b.kind === "serving"),
-    )[0];
-  });
-  return (
-    <Show when={worst()}>
-      {(status) => (
-        <p
-          class="lab-quorum"
-          data-testid="lab-quorum"
-          data-status={status().kind}
-          data-degraded={status().reachable < status().size ? "" : undefined}
-        >
-          {status().reachable < status().size || status().kind !== "serving" ? status().name : ""}
-          {text().quorum[status().kind](status().reachable, status().size)}
-        </p>
-      )}
-    </Show>
   );
 }

@@ -7,7 +7,7 @@ import { Counters } from "./counters.tsx";
 import { nodeNames } from "./describe.ts";
 import { EventLog } from "./events.tsx";
 import type { Highlight } from "./highlight.ts";
-import { Legend } from "./legend.tsx";
+import { LabLegend } from "./legend.tsx";
 import { Scene } from "./scene.tsx";
 import { Timeline } from "./timeline.tsx";
 
@@ -47,7 +47,7 @@ export function Stage(props: StageProps): JSX.Element {
       </div>
       <div class="lab-card lab-main">
         <Scene player={player} highlight={props.highlight} />
-        <Show when={player.state()}>{(state) => <Legend player={player} state={state()} />}</Show>
+        <Show when={player.state()}>{(state) => <LabLegend player={player} state={state()} />}</Show>
       </div>
       <div class="lab-card lab-playback">
         <TimeControls player={player} highlight={props.highlight} />

@@ -1,6 +1,7 @@
 // Facts about a simulated cluster that follow from its state: replica groups, links, quorums and log contents.
 
 import type { LabNode, LabState, RaftState } from "../../lab/engine.ts";
+import type { LogCell } from "../../ui/diagram/model.ts";
 
 export type Role = RaftState["role"] | "master" | "slave";
 
@@ -70,12 +71,6 @@ export function groupStatus(state: LabState, group: readonly LabNode[]): GroupSt
   if (leader !== undefined) return { kind: "serving", leader, reachable: reach(leader), size };
   const reachable = Math.max(0, ...active.map(reach));
   return { kind: reachable > size / 2 ? "electing" : "noQuorum", reachable, size };
-}
-
-export interface LogCell {
-  /** The entry's term, or 0 if the node has no such entry or no longer holds it in memory. */
-  readonly term: number;
-  readonly state: "committed" | "uncommitted" | "missing";
 }
 
 /** Returns `count` consecutive log entries of a Raft node, ending at index `end`. */

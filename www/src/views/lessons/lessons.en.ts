@@ -169,7 +169,7 @@ export const en: LessonTexts = {
     ],
     steps: [
       {
-        instruction: "Select the master and choose **Cut link to broker-1-1**. Wait for 20 more messages.",
+        instruction: "Select the master and choose **Cut link to broker-a-1**. Wait for 20 more messages.",
         result: "The master still acknowledges sends, although its disk now has the only copy of them.",
       },
       {
@@ -178,7 +178,7 @@ export const en: LessonTexts = {
         result: "The messages that were acknowledged after you cut the link are lost.",
       },
       {
-        instruction: "Switch to **Synchronous**. Then select the master and choose **Cut link to broker-1-1** again.",
+        instruction: "Switch to **Synchronous**. Then select the master and choose **Cut link to broker-a-1** again.",
         result:
           "Without its slave, the master no longer returns `SEND_OK`. The producer knows that these sends failed.",
       },

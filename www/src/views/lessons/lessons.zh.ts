@@ -163,7 +163,7 @@ export const zh: LessonTexts = {
     ],
     steps: [
       {
-        instruction: "点击 Master，选择**断开与 broker-1-1 的连接**，再等 20 条消息发送成功。",
+        instruction: "点击 Master，选择**断开与 broker-a-1 的连接**，再等 20 条消息发送成功。",
         result: "Master 照常返回成功，但这些消息只存在于它自己的磁盘上。",
       },
       {
@@ -171,7 +171,7 @@ export const zh: LessonTexts = {
         result: "主从断开之后发送成功的消息全部丢失。",
       },
       {
-        instruction: "切换到**同步复制**，然后点击 Master，再次选择**断开与 broker-1-1 的连接**。",
+        instruction: "切换到**同步复制**，然后点击 Master，再次选择**断开与 broker-a-1 的连接**。",
         result: "等不到 Slave 确认，Master 就不再返回 `SEND_OK`，Producer 能明确感知发送失败。",
       },
       {

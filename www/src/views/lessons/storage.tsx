@@ -1,8 +1,10 @@
 // The storage lesson, which guides the user through the storage view of a message on the demo cluster.
 
+import type { MessagePosition } from "skylark-mq/admin";
 import { createEffect, createSignal, Index, type JSX, Show } from "solid-js";
 import { useCluster } from "../../data/context.ts";
-import { messageRoute, parsePosition } from "../../data/message-route.ts";
+import { messageRoute, parsePosition, positionId } from "../../data/message-route.ts";
+import { poll } from "../../data/poll.ts";
 import { route, updateRoute } from "../../data/route.ts";
 import { describe } from "../../data/session.ts";
 import { ALL_LESSON_NAMES } from "../../learn/lessons.ts";
@@ -12,12 +14,16 @@ import { ConnectionGate } from "../connection/gate.tsx";
 import RecordView from "../record/index.tsx";
 import { markCompleted } from "./completion.ts";
 import type { LessonText } from "./content.ts";
+import { LogPicture } from "./log-picture.tsx";
 import { RichText } from "./rich-text.tsx";
 import { INDEX } from "./routes.ts";
 import { lessonTexts, s } from "./strings.ts";
 import "./panel.css";
 
 const TOPICS = ["lesson-orders", "lesson-payments"] as const;
+const BODIES = ["order 1", "order 2", "order 3"];
+/** The entries never change, so they are read again soon only if some are missing. */
+const POLL_MS = { incomplete: 1_000, complete: 60_000 };
 /** The event that completes each step: the sends, the selection of a field, or the opening of a topic's record. */
 const GOALS = ["sent", "commitLogOffset", "body", TOPICS[1]];
 
@@ -26,6 +32,21 @@ export default function StorageLesson(): JSX.Element {
   const text = (): LessonText => lessonTexts().storage;
   const [step, setStep] = createSignal(0);
   const [error, setError] = createSignal("");
+  const [sent, setSent] = createSignal<readonly MessagePosition[] | null>(null);
+  const entries = poll(
+    session,
+    sent,
+    async ({ operator }, positions, signal) => {
+      const stored = await Promise.all(positions.map((position) => operator.getMessageStorage(position, { signal })));
+      return stored.flatMap((storage) => storage?.entry ?? []);
+    },
+    () => (isComplete() ? POLL_MS.complete : POLL_MS.incomplete),
+  );
+  const isComplete = (): boolean => entries.value()?.length === sent()?.length;
+  const selected = (): string => {
+    const position = parsePosition(route());
+    return position ? positionId(position) : "";
+  };
   const reach = (event: string | undefined): void => {
     if (event && event === GOALS[step()] && setStep(step() + 1) === GOALS.length) markCompleted("storage");
   };
@@ -37,11 +58,12 @@ export default function StorageLesson(): JSX.Element {
     for (const topic of TOPICS) await client.admin.createTopic(topic, { readQueues: 1, writeQueues: 1 });
     const producer = client.producer({ group: "lesson" });
     const results = [];
-    for (const body of ["order 1", "order 2", "order 3"]) {
+    for (const body of BODIES) {
       for (const topic of TOPICS)
         results.push(await producer.send({ topic, tag: "new", body }, { queue: (all) => all[0] }));
     }
     if (results[2] && route().lesson === "storage") updateRoute({ ...messageRoute(results[2]), place: "learn" });
+    setSent(results);
     reach("sent");
   };
   const summary = (): JSX.Element => (
@@ -87,7 +109,15 @@ export default function StorageLesson(): JSX.Element {
               </button>
             </p>
           </Show>
-          <ErrorNotice error={error()} />
+          <ErrorNotice error={error() || entries.error()} />
+        </Card>
+        <Card>
+          <LogPicture
+            topics={TOPICS}
+            count={TOPICS.length * BODIES.length}
+            entries={(isComplete() && entries.value()) || []}
+            selected={selected()}
+          />
         </Card>
         <Show when={step() > 0 && parsePosition(route())}>
           {(position) => <RecordView position={position()} onField={reach} />}

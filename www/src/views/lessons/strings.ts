@@ -33,8 +33,6 @@ export const s = defineStrings({
         "1: The producer fetches the route from a NameServer. 2: It sends to the broker. 3: The consumer fetches the route. 4: It pulls from the broker. 5: The broker registers with the NameServer.",
       route: "Fetch route",
       send: "Send",
-      pull: "Pull",
-      register: "Register",
     },
     lesson: {
       number: (number: number) => `Lesson ${number}`,
@@ -77,6 +75,8 @@ export const s = defineStrings({
       showTest: "Show the test that verifies this",
     },
     example: (title: string) => `Run the example “${title}” in the editor`,
+    logPicture:
+      "Each entry of a queue holds the position of a record in the CommitLog. The records of all topics are in that one log, in the order in which they arrived.",
     sendSamples: "Send six messages",
     sharding: {
       title: "Map a key to a queue",
@@ -132,8 +132,6 @@ export const s = defineStrings({
         "1：Producer 从 NameServer 获取路由。2：Producer 向 Broker 发送消息。3：Consumer 获取路由。4：Consumer 从 Broker 拉取消息。5：Broker 向 NameServer 注册。",
       route: "获取路由",
       send: "发送",
-      pull: "拉取",
-      register: "注册",
     },
     lesson: {
       number: (number) => `第 ${number} 课`,
@@ -176,6 +174,8 @@ export const s = defineStrings({
       showTest: "查看验证这一点的测试",
     },
     example: (title) => `在编辑器中运行示例“${title}”`,
+    logPicture:
+      "队列中的每个条目都记录着一条消息在 CommitLog 中的位置。所有 Topic 的消息按到达顺序写在这同一个日志里。",
     sendSamples: "发送 6 条消息",
     sharding: {
       title: "计算 Key 对应的队列",

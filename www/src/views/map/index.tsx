@@ -1,23 +1,32 @@
 // The live map: the cluster's servers, clients and edges, and the traffic between them.
 
 import FlaskConical from "lucide-solid/icons/flask-conical";
-import { createEffect, createMemo, createSignal, For, Index, type JSX, Show } from "solid-js";
+import { createEffect, createMemo, createSignal, For, type JSX, Show } from "solid-js";
 import { useCluster } from "../../data/context.ts";
+import type { NodeState } from "../../data/demo-nodes.ts";
 import { MAX_ASKED } from "../../data/queue-owners.ts";
 import { href, navigate, route, topicRoute } from "../../data/route.ts";
+import { describe } from "../../data/session.ts";
 import { sentences } from "../../i18n/strings.ts";
 import { formatTopology } from "../../lab/from-map.ts";
+import { pulse } from "../../ui/diagram/dots.ts";
+import { Diagram } from "../../ui/diagram/index.tsx";
+import { Legend } from "../../ui/diagram/legend.tsx";
+import type { DiagramNode } from "../../ui/diagram/model.ts";
 import { ErrorNotice } from "../../ui/display.tsx";
 import { Checkbox } from "../../ui/form.tsx";
 import { Card, Page } from "../../ui/page.tsx";
 import { PartialNotice } from "../../ui/partial.tsx";
 import { common } from "../../ui/strings.ts";
+import { toast } from "../../ui/toast.tsx";
 import { s as groupText } from "../groups/strings.ts";
 import { TopicInput } from "../messages/topic-input.tsx";
 import { Attention } from "../overview/attention.tsx";
 import { s as overviewText } from "../overview/strings.ts";
+import { demoNodeAt } from "./demo-sets.ts";
+import { describeCluster } from "./describe.ts";
+import { brokerId } from "./links.ts";
 import { buildModel, labTopology, type Model } from "./model.ts";
-import { Scene } from "./scene.tsx";
 import { createSnapshot, type LiveSnapshot } from "./snapshot.ts";
 import { s } from "./strings.ts";
 import "./map.css";
@@ -87,25 +96,8 @@ export function MapPanel(props: { readonly live: LiveSnapshot }): JSX.Element {
           </Show>
           <Checkbox label={s().animate} checked={isAnimated()} onChange={setAnimated} />
         </div>
-        <Scene model={model()} isAnimated={isAnimated()} />
-        <ul class="diagram-legend" aria-label={s().legend}>
-          <Index each={s().steps}>
-            {(step, index) => (
-              <li>
-                <span class="map-step" data-step={index + 1}>
-                  {index + 1}
-                </span>{" "}
-                {step()}
-              </li>
-            )}
-          </Index>
-          <li>
-            <i data-move="copy" /> {s().replication}
-          </li>
-          <li>
-            <i data-key="cut" /> {s().disconnected}
-          </li>
-        </ul>
+        <ClusterDiagram model={model()} />
+        <Legend keys={["copy", "closed"]} />
       </Card>
       {/* Notes and errors follow the map, so that they do not move it. */}
       <Show when={model().topic}>
@@ -123,6 +115,30 @@ export function MapPanel(props: { readonly live: LiveSnapshot }): JSX.Element {
       <ErrorNotice error={error()} />
       <Attention />
     </>
+  );
+}
+
+function ClusterDiagram(props: { readonly model: Model }): JSX.Element {
+  const { session, monitor } = useCluster();
+  const demo = (): readonly NodeState[] => (session.choice() === "tab" ? session.tab.nodes() : []);
+  const noGroups = (): string => (monitor.groups() ? s().none : monitor.groupsError() ? "–" : common().loading);
+  const diagram = createMemo(() => describeCluster(props.model, demo(), noGroups()));
+  const power = async ({ id, power = "kill" }: DiagramNode): Promise<void> => {
+    const broker = props.model.sets.flatMap(({ nodes }) => nodes).find((node) => brokerId(node) === id);
+    const node = demoNodeAt(demo(), broker?.address ?? id.replace("namesrv:", ""));
+    await session.tab.act(node?.address ?? "", power).catch((error) => toast(describe(error), "warn"));
+    if (session.status().kind === "waiting") session.retryNow();
+    else monitor.refresh();
+  };
+  return (
+    <Diagram
+      model={diagram()}
+      label={s().diagram}
+      testid="map"
+      fills={route().place === "editor"}
+      onPower={power}
+      traffic={(launch) => pulse(() => (isAnimated() && session.client() ? diagram().links : []), launch)}
+    />
   );
 }
 

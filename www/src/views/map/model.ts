@@ -1,8 +1,8 @@
 // Decides what the map shows. Every broker appears. Clients and edges beyond a limit are grouped, and a grouped card has
 // the sums and the worst health of its members.
 //
-// A card keeps its slot from one model to the next, unless an item in worse health needs it. An idle group without
-// consumers yields to any other group.
+// A card keeps its slot from one model to the next, unless an item in worse health needs it. Groups without consumers
+// have a zone of their own, so that they never displace a running group.
 
 import type { EdgeHealth, Problem, ProducerList } from "skylark-mq/admin";
 import { bridgeGroups, centerTopic, localTopic, worstTopic } from "../../data/monitor/bridges.ts";
@@ -13,14 +13,14 @@ import type { GroupSummary } from "../../data/monitor/index.ts";
 import type { Bridge } from "../../data/monitor/reports.ts";
 import { groupRoute, type Route, topicRoute } from "../../data/route-format.ts";
 import type { Settings } from "../../lab/run.ts";
+import type { Health } from "../../ui/diagram/model.ts";
 import { groupQueues, type QueueRange } from "./queues.ts";
 
 /** The maximum number of cards in each zone. */
-export const LIMITS = { namesrvs: 3, producers: 3, edges: 4, consumers: 9, groups: 9 } as const;
-/** With more replica sets or more replicas than this, each set is a small tile. */
-const DETAILED = { sets: 3, replicas: 5 };
-/** The maximum number of queue ranges of one broker. */
-const MAX_RANGES = { detailed: 16, compact: 4 };
+export const LIMITS = { namesrvs: 3, producers: 3, edges: 4, bridges: 4, consumers: 9, groups: 9, offline: 3 } as const;
+/** The maximum number of queue ranges of one broker, in a cluster with at most `FEW_SETS` broker names or with more. */
+const MAX_RANGES = { few: 16, many: 4 };
+const FEW_SETS = 3;
 const SEVERITY = { up: 0, faulty: 1, down: 2 } as const;
 const HEALTH_OF_TONE = { good: "up", neutral: "up", warn: "faulty", bad: "down" } as const;
 const CLIENTS: Route = { place: "cluster", tab: "clients" };
@@ -28,7 +28,6 @@ const WITHOUT_MASTER = ["no-master", "no-leader", "no-quorum", "broker-missing"]
 const NAMESRV: Route = { place: "commands", command: "getNamesrvConfig" };
 
 export type Zone = keyof typeof LIMITS;
-export type Health = keyof typeof SEVERITY;
 
 export interface Snapshot {
   readonly namesrvs: readonly string[];
@@ -56,7 +55,7 @@ export type Card = {
   readonly rate?: number | null;
   readonly lag?: number | null;
 } & (
-  | { readonly kind: "namesrv"; readonly address: string }
+  | { readonly kind: "namesrv"; readonly number: number; readonly address: string }
   | { readonly kind: "producer"; readonly name: string; readonly count: number }
   | { readonly kind: "unlisted" }
   | { readonly kind: "group"; readonly group: GroupSummary }
@@ -69,7 +68,7 @@ export type Card = {
   | { readonly kind: "edge"; readonly edge: EdgeSummary }
   | { readonly kind: "fleet"; readonly status: EdgeHealth; readonly edges: readonly EdgeSummary[] }
   | { readonly kind: "bridge"; readonly bridge: Bridge }
-  | { readonly kind: "more"; readonly count: number; readonly troubled: number }
+  | { readonly kind: "more"; readonly rest: readonly Card[]; readonly troubled: number }
 );
 
 export interface MapSet extends ReplicaSet {
@@ -82,38 +81,45 @@ export interface MapSet extends ReplicaSet {
   readonly queueSlots: number;
 }
 
-export interface Model {
+export interface Model extends Pick<Snapshot, "topic" | "rate"> {
   readonly cards: Readonly<Record<Zone, readonly Card[]>>;
   readonly sets: readonly MapSet[];
-  readonly isCompact: boolean;
-  readonly topic: Snapshot["topic"];
-  /** Incoming messages per second on all brokers. */
-  readonly rate: number | null;
 }
 
 export function buildModel(snapshot: Snapshot, previous?: Model): Model {
   const { sets, topic } = snapshot;
-  const isCompact = sets.length > DETAILED.sets || sets.some(({ nodes }) => nodes.length > DETAILED.replicas);
-  const maxRanges = MAX_RANGES[isCompact ? "compact" : "detailed"];
+  const maxRanges = MAX_RANGES[sets.length > FEW_SETS ? "many" : "few"];
   const series: SeriesKey = topic ? `in:${topic.name}` : "in";
   const fit = (zone: Zone, cards: readonly Card[], to: Route): readonly Card[] =>
     fitCards(zone, cards, to, previous?.cards[zone] ?? []);
   const namesrvs = snapshot.namesrvs.map(
-    (address): Card => ({
+    (address, index): Card => ({
       kind: "namesrv",
       id: `namesrv:${address}`,
       to: NAMESRV,
       health: snapshot.stoppedNamesrvs?.includes(address) ? "down" : "up",
+      number: index + 1,
       address,
     }),
   );
+  const groups = groupCards(snapshot);
+  const offline = groups.filter(
+    (card) => card.kind === "group" && card.group.members.length === 0 && !card.group.diagnosis.hasConsumers,
+  );
+  const allGroups: Route = topic ? topicRoute(topic.name, "groups") : { place: "groups" };
   return {
     cards: {
       namesrvs: fit("namesrvs", namesrvs, NAMESRV),
       producers: fit("producers", producerCards(snapshot), CLIENTS),
-      edges: [...fit("edges", bridgeCards(snapshot), { place: "overview" }), ...edgeCards(snapshot)],
+      edges: edgeCards(snapshot),
+      bridges: fit("bridges", bridgeCards(snapshot), { place: "overview" }),
       consumers: fit("consumers", consumerCards(snapshot), groupRoute(topic?.group?.group ?? "")),
-      groups: fit("groups", groupCards(snapshot), topic ? topicRoute(topic.name, "groups") : { place: "groups" }),
+      groups: fit(
+        "groups",
+        groups.filter((card) => !offline.includes(card)),
+        allGroups,
+      ),
+      offline: fit("offline", offline, allGroups),
     },
     sets: sets.map((set) => {
       const issues = snapshot.issues.filter(({ broker }) => broker === set.name);
@@ -127,9 +133,8 @@ export function buildModel(snapshot: Snapshot, previous?: Model): Model {
         queueSlots: Math.min(queues.length, maxRanges),
       };
     }),
-    isCompact,
     topic,
-    rate: snapshot.rate(series),
+    rate: snapshot.rate,
   };
 }
 
@@ -264,8 +269,7 @@ function edgeCards({ edges, topic }: Snapshot): readonly Card[] {
 function fitCards(zone: Zone, cards: readonly Card[], to: Route, previous: readonly Card[]): readonly Card[] {
   if (cards.length <= LIMITS[zone]) return cards;
   const wasShown = (card: Card): boolean => previous.some(({ id }) => id === card.id);
-  const priority = (card: Card): number =>
-    SEVERITY[card.health] || (card.kind === "group" && card.group.members.length === 0 ? -1 : 0);
+  const priority = (card: Card): number => SEVERITY[card.health];
   const weight = (card: Card): number => (card.health === "up" ? card.rate : card.lag) ?? 0;
   const ranked = cards.toSorted(
     (a, b) => priority(b) - priority(a) || Number(wasShown(b)) - Number(wasShown(a)) || weight(b) - weight(a),
@@ -282,7 +286,7 @@ function fitCards(zone: Zone, cards: readonly Card[], to: Route, previous: reado
       id: `more:${zone}`,
       to,
       health: worst(troubled),
-      count: rest.length,
+      rest,
       troubled: troubled.length,
     },
   ];
@@ -296,7 +300,7 @@ function combine(items: readonly Figures[]): Figures {
 }
 
 /** Returns the sum of the known values, or null if there are none. */
-function total(items: readonly Figures[], key: "rate" | "lag"): number | null {
+export function total(items: readonly Figures[], key: "rate" | "lag"): number | null {
   const known = items.flatMap((item) => item[key] ?? []);
   return known.length === 0 ? null : known.reduce((sum, value) => sum + value);
 }

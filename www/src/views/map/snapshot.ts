@@ -61,7 +61,9 @@ export function createSnapshot(): LiveSnapshot {
   const readers = createMemo(() => monitor.groups()?.filter(({ topics }) => topics.includes(topic() ?? "")) ?? []);
   const group = createMemo<GroupSummary | undefined>(
     (last) =>
-      readers().find(({ group }) => group === (route().group ?? last?.group)) ??
+      readers().find(({ group }) => group === route().group) ??
+      // The choice stays with a group only while it has consumers.
+      readers().find(({ group, members }) => group === last?.group && members.length > 0) ??
       readers().toSorted((a, b) => b.members.length - a.members.length)[0],
   );
   const clientIds = (): readonly string[] => group()?.members.map(({ clientId }) => clientId) ?? [];
