@@ -107,7 +107,7 @@ test("the manual opens from the first screen, and its links lead to pages and se
   await page.locator('.manual a[href$="grow"]').click();
   await page.getByRole("heading", { name: "Grow a cluster" }).waitFor();
   await assertAccessible(page);
-  await page.getByRole("link", { name: "moves its keys" }).click();
+  await page.getByRole("link", { name: "moves its keys" }).first().click();
   await page.waitForFunction(
     () => document.getElementById("manual-moving-keys")?.getBoundingClientRect().top < innerHeight,
   );

@@ -1,21 +1,28 @@
-// The search dialog. It finds views, actions and objects by name or keyword, and hands other text to the message search.
+// The search dialog. It finds views, actions and objects by name or keyword, and sections of the manual by their text.
+// It hands other text to the message search.
 
 import Plus from "lucide-solid/icons/plus";
-import { createEffect, createMemo, createSignal, Index, type JSX } from "solid-js";
+import { createEffect, createMemo, createSignal, Index, type JSX, Show } from "solid-js";
 import { Dynamic } from "solid-js/web";
 import { useCluster } from "../data/context.ts";
 import { edgeRoute } from "../data/monitor/edges.ts";
 import { poll } from "../data/poll.ts";
-import { brokerRoute, groupRoute, navigate, type Route, topicRoute } from "../data/route.ts";
+import { brokerRoute, groupRoute, navigate, type Route, route, topicRoute } from "../data/route.ts";
+import { showsCluster } from "../data/route-format.ts";
 import { f } from "../i18n/index.ts";
 import { defineStrings } from "../i18n/strings.ts";
 import { Dialog } from "../ui/dialog.tsx";
 import { escapeControls } from "../ui/display.tsx";
 import { common } from "../ui/strings.ts";
+import { createManualSearch, Snippet } from "../views/manual/results.tsx";
 import { ICONS, type View } from "./navigation.tsx";
 import { s as layout } from "./strings.ts";
 
 const MAX_RESULTS = 30;
+/** The number of sections of the manual that follow the results from a cluster. */
+const MAX_SECTIONS = 5;
+/** The views that are offered on a page without a cluster. */
+const PLAYGROUND_VIEWS: readonly View[] = ["learn", "lab", "editor", "manual"];
 
 const s = defineStrings({
   en: {
@@ -30,6 +37,10 @@ const s = defineStrings({
     loadSample: "Load sample traffic",
     findMessage: (text: string): string => `Find messages with the key or ID “${text}”`,
     findCommand: (text: string): string => `Find admin commands for “${text}”`,
+    manualHint: "Search the manual",
+    loading: "Searching the manual…",
+    incomplete: "Some pages of the manual could not be loaded. Check the connection, and reload this page.",
+    noMatches: "Nothing matches. Try fewer or other words.",
   },
   zh: {
     view: "页面",
@@ -43,6 +54,10 @@ const s = defineStrings({
     loadSample: "加载示例流量",
     findMessage: (text) => `按 Key 或 ID 查询消息“${text}”`,
     findCommand: (text) => `查找与“${text}”相关的运维命令`,
+    manualHint: "搜索手册（英文）",
+    loading: "正在搜索手册…",
+    incomplete: "手册的部分页面未能加载。请检查网络连接，然后刷新本页。",
+    noMatches: "没有匹配的内容。手册为英文，请尝试更少或其他的英文单词。",
   },
 });
 
@@ -72,6 +87,7 @@ interface Result {
   readonly kind: string;
   readonly icon: typeof Plus;
   readonly keywords?: string | undefined;
+  readonly snippet?: string;
   readonly to: Route;
   readonly run?: () => void;
 }
@@ -80,9 +96,12 @@ export default function Search(props: { readonly onClose: () => void }): JSX.Ele
   const { session, monitor, demo } = useCluster();
   const [text, setText] = createSignal("");
   const [active, setActive] = createSignal(0);
+  // Without a server, the first page is Learn.
+  const hasCluster = route().place === "home" ? session.hasServer() !== false : showsCluster(route());
+  const manual = createManualSearch(() => text().trim(), hasCluster ? MAX_SECTIONS : MAX_RESULTS);
   const users = poll(
     session,
-    () => true,
+    () => hasCluster || null,
     ({ operator }) => operator.listUsers(),
     60_000,
   );
@@ -105,9 +124,11 @@ export default function Search(props: { readonly onClose: () => void }): JSX.Ele
       keywords,
       icon: ICONS[to.place as View],
     });
+    const view = (place: View): Result => object(layout().places[place], s().view, { place }, KEYWORDS[place]);
+    if (!hasCluster) return PLAYGROUND_VIEWS.map(view);
     const groups = monitor.groups() ?? [];
     return [
-      ...views.map((place) => object(layout().places[place], s().view, { place }, KEYWORDS[place])),
+      ...views.map(view),
       object(s().clients, s().view, { place: "cluster", tab: "clients" }, "clients connections 客户端 生产者"),
       action(s().createTopic, "new topic", { place: "topics", action: "create" }),
       action(s().createGroup, "new consumer group", { place: "groups", action: "create" }),
@@ -149,12 +170,24 @@ export default function Search(props: { readonly onClose: () => void }): JSX.Ele
     };
     const matches = [0, 1].flatMap((wanted) => candidates().filter((result) => rank(result) === wanted));
     if (query === "") return matches.slice(0, MAX_RESULTS);
+    const sections = manual
+      .results()
+      .map((result) => ({ ...result, kind: hasCluster ? layout().places.manual : "", icon: ICONS.manual }));
+    if (!hasCluster) return [...matches, ...sections];
+    // The sections come last, so that their late arrival does not change what Enter chooses.
     return [
       ...matches.slice(0, MAX_RESULTS),
       { name: s().findMessage(query), kind: s().action, icon: ICONS.messages, to: { place: "messages", q: query } },
       { name: s().findCommand(query), kind: s().action, icon: ICONS.commands, to: { place: "commands", q: query } },
+      ...sections,
     ];
   });
+  const hint = (): string => (hasCluster ? layout().searchHint : s().manualHint);
+  const status = (): string => {
+    const state = manual.state();
+    if (state === "loading" || state === "incomplete") return s()[state];
+    return results().length === 0 ? s().noMatches : "";
+  };
 
   const choose = (result: Result | undefined): void => {
     if (result === undefined) return;
@@ -165,7 +198,7 @@ export default function Search(props: { readonly onClose: () => void }): JSX.Ele
   const press = (event: KeyboardEvent): void => {
     if (event.isComposing) return;
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
-    if (step !== undefined) setActive((active() + step + results().length) % results().length);
+    if (step !== undefined) setActive((active() + step + results().length) % results().length || 0);
     else if (event.key === "Enter") choose(results()[active()]);
     else return;
     event.preventDefault();
@@ -177,11 +210,11 @@ export default function Search(props: { readonly onClose: () => void }): JSX.Ele
       <input
         type="text"
         role="combobox"
-        aria-expanded="true"
+        aria-expanded={results().length > 0}
         aria-controls="search-results"
-        aria-activedescendant={`result-${active()}`}
-        aria-label={layout().searchHint}
-        placeholder={layout().searchHint}
+        aria-activedescendant={results().length > 0 ? `result-${active()}` : undefined}
+        aria-label={hint()}
+        placeholder={hint()}
         autocomplete="off"
         data-testid="search-text"
         onKeyDown={press}
@@ -190,7 +223,13 @@ export default function Search(props: { readonly onClose: () => void }): JSX.Ele
           setActive(0);
         }}
       />
-      <div id="search-results" role="listbox" aria-label={layout().search} tabindex="-1">
+      <div
+        id="search-results"
+        role="listbox"
+        aria-label={layout().search}
+        tabindex="-1"
+        hidden={results().length === 0}
+      >
         <Index each={results()}>
           {(result, index) => (
             // biome-ignore lint/a11y: the combobox keeps the focus and handles the keyboard.
@@ -202,11 +241,18 @@ export default function Search(props: { readonly onClose: () => void }): JSX.Ele
               onMouseMove={() => setActive(index)}
             >
               <Dynamic component={result().icon} size={16} />
-              <span>{result().name}</span> <small>{result().kind}</small>
+              <span>
+                {result().name}
+                <Show when={result().snippet}>{(snippet) => <Snippet text={snippet()} query={text()} />}</Show>
+              </span>{" "}
+              <small>{result().kind}</small>
             </div>
           )}
         </Index>
       </div>
+      <p class="search-status muted" role="status">
+        {status()}
+      </p>
     </Dialog>
   );
 }

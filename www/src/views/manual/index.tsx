@@ -1,41 +1,74 @@
-// The manual. manual-plugin.ts compiles its pages, and each one loads when it is opened.
+// The manual: the contents, one page and its outline. Each page loads when it is opened.
 
-import { createEffect, createResource, type JSX, Show } from "solid-js";
-import { href, route } from "../../data/route.ts";
+import { createEffect, createMemo, createResource, For, type JSX, Show } from "solid-js";
+import { Portal } from "solid-js/web";
+import { route } from "../../data/route.ts";
 import { template } from "../../dom.ts";
-import { defineStrings } from "../../i18n/strings.ts";
+import { language } from "../../i18n/index.ts";
 import { Notice } from "../../ui/display.tsx";
 import { createTitle } from "../../ui/page.tsx";
+import { CodeActions } from "./code.tsx";
 import { MOVED } from "./moved.ts";
+import { Contents, Neighbors, Outline, readChapters } from "./navigation.tsx";
+import { CONTENTS, loadPage } from "./pages.ts";
+import { reveal } from "./reveal.ts";
+import { s } from "./strings.ts";
 import "./manual.css";
 
-const PAGES = import.meta.glob<string>(["../../../../docs/**/*.md", "../../../../*.md"], { import: "default" });
-const CONTENTS = "docs/README";
+interface Page {
+  readonly name: string;
+  readonly article: Element;
+}
 
-const s = defineStrings({
-  en: { contents: "Contents of the manual", missing: "The manual has no such page." },
-  zh: { contents: "手册目录（英文）", missing: "手册中没有这一页。" },
-});
-
-async function load(name: string): Promise<HTMLElement | null> {
-  const html = await PAGES[`../../../../${name}.md`]?.();
-  return html === undefined ? null : (template(html)() as HTMLElement);
+async function load(name: string): Promise<Page | null> {
+  const html = await loadPage(name);
+  return html === undefined ? null : { name, article: template(html, true)() as Element };
 }
 
 export default function ManualView(): JSX.Element {
-  const target = (): string[] => MOVED[route().item ?? ""]?.split("#") ?? [route().item ?? CONTENTS];
-  const [page] = createResource(() => target()[0], load);
-  const heading = (section = ""): Element | null | undefined => page()?.querySelector(`#manual-${CSS.escape(section)}`);
-  createTitle(() => [page()?.querySelector("h1")?.textContent]);
-  createEffect(() => (heading(route().section) ?? heading(target()[1]))?.scrollIntoView());
+  const target = createMemo((): readonly string[] => {
+    const { item = CONTENTS } = route();
+    return (Object.hasOwn(MOVED, item) && MOVED[item]?.split("#")) || [item];
+  });
+  const name = createMemo(() => target()[0] ?? CONTENTS);
+  const [page] = createResource(name, load);
+  const [chapters] = createResource(async () => {
+    const contents = await load(CONTENTS);
+    return contents ? readChapters(contents.article) : [];
+  });
+  createTitle(() => [page.latest?.article.querySelector("h1")?.textContent]);
+  createEffect(() => {
+    // The previous page stays until the next one has loaded.
+    if (page.latest?.name !== name()) return;
+    const { article } = page.latest;
+    const heading = (section = ""): Element | null => article.querySelector(`#manual-${CSS.escape(section)}`);
+    reveal(article, heading(route().section) ?? heading(target()[1]), route().q ?? "");
+  });
   return (
-    <div class="view">
-      <Show when={route().item}>
-        <a href={href({ place: "manual" })}>{s().contents}</a>
-      </Show>
-      <Show when={page() !== null} fallback={<Notice tone="warn">{s().missing}</Notice>}>
-        {page()}
-      </Show>
+    <div class="manual-view">
+      <div class="manual-layout">
+        <Contents chapters={chapters() ?? []} page={name()} />
+        <Show when={page.latest} keyed fallback={<Notice tone="warn">{s().missing}</Notice>}>
+          {({ name, article }) => (
+            <>
+              <Outline article={article} page={name} />
+              <div class="manual-text">
+                {article}
+                <Neighbors chapters={chapters() ?? []} page={name} />
+              </div>
+              <For each={[...article.querySelectorAll(".manual-code")]}>
+                {(block) => (
+                  <Portal mount={block}>
+                    <div class="manual-actions" lang={language()}>
+                      <CodeActions block={block} />
+                    </div>
+                  </Portal>
+                )}
+              </For>
+            </>
+          )}
+        </Show>
+      </div>
     </div>
   );
 }
