@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { mergeBridges, worstTopic } from "../src/data/monitor/bridges.ts";
-import { quorum, type Reading, replicaSets } from "../src/data/monitor/brokers.ts";
+import { quorum, type Reading, replicaSets, unresponsiveSince } from "../src/data/monitor/brokers.ts";
 import { mergeEvents } from "../src/data/monitor/events.ts";
 import { History } from "../src/data/monitor/history.ts";
 
@@ -110,6 +110,21 @@ test("a dead Raft leader stays in its group, with its node ID and address", () =
 test("a registered master that the page cannot reach is not down", () => {
   const [set] = replicaSets([{ ...reading(0, "a:1"), info: null, error: "refused" }], []);
   assert.deepEqual([set?.master?.state, set?.master?.error], ["unreachable", "refused"]);
+});
+
+test("a broker that stopped responding is down, unless its Raft leader still reaches it", () => {
+  const silent = { ...reading(1, "a:1"), info: null, error: "timed out", silentSince: 55 };
+  const nodeOf = (...others: Reading[]): unknown => {
+    const node = replicaSets([silent, ...others], [])[0]?.nodes.find(({ address }) => address === "a:1");
+    return node && [node.state, unresponsiveSince(node)];
+  };
+  const leader = (isUp: boolean): Reading => {
+    const members = [member("n0", "follower", isUp), member("n1", "leader", true)];
+    return reading(0, "b:1", { mode: "raft", nodeId: "n1", term: 2, leader: "n1", members });
+  };
+  assert.deepEqual(nodeOf(), ["down", 55]);
+  assert.deepEqual(nodeOf(leader(false)), ["down", 55]);
+  assert.deepEqual(nodeOf(leader(true)), ["unreachable", null]);
 });
 
 test("a slave without its master, and a broker that registered again", () => {

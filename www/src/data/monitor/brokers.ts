@@ -11,6 +11,8 @@ export interface Reading {
   /** The broker's runtime statistics, or null if the request failed. */
   readonly info: Readonly<Record<string, string>> | null;
   readonly error: string;
+  /** When a broker that had answered this page stopped responding, in Unix ms. */
+  readonly silentSince?: number | undefined;
   /** Null for a broker that does not report it, such as Apache's. */
   readonly replication: Replication | null;
   readonly bridges?: readonly Bridge[];
@@ -26,7 +28,10 @@ export interface BrokerNode {
   /** The Raft node ID, such as "n0". */
   readonly nodeId: string | null;
   readonly role: ReportedMember["role"] | "master";
-  /** "unreachable" means that the broker is registered, but this page's requests to it fail with `error`. */
+  /**
+   * "unreachable" means that the broker is registered and may be up, but this page's requests to it fail with `error`.
+   * A broker that answered this page and then stopped is "down", even while it is still registered.
+   */
   readonly state: "up" | "down" | "unreachable";
   readonly error: string;
   readonly downSince: number | null;
@@ -52,6 +57,11 @@ export interface ReplicaSet {
 export function infoNumber(info: Readonly<Record<string, string>> | null, key: string): number | null {
   const value = Number.parseFloat(info?.[key] ?? "");
   return Number.isFinite(value) && value >= 0 ? value : null;
+}
+
+/** Returns the time at which a broker stopped responding, if it is down but still registered. Otherwise null. */
+export function unresponsiveSince({ state, error, downSince }: BrokerNode): number | null {
+  return state === "down" && error !== "" ? downSince : null;
 }
 
 /** Returns the number of a Raft group's voters, how many are up, and how many more can fail (negative without a quorum). */
@@ -86,7 +96,7 @@ function replicaSet(
   const unknown = { name, nodeId: null, error: "", downSince: null, lagBytes: null, diskUsed: null, info: null };
 
   let nodes: BrokerNode[] = [
-    ...readings.map(({ id, address, info, error, replication }): BrokerNode => {
+    ...readings.map(({ id, address, info, error, silentSince, replication }): BrokerNode => {
       const end = infoNumber(info, "commitLogMaxOffset");
       return {
         ...unknown,
@@ -96,7 +106,8 @@ function replicaSet(
         error,
         nodeId: replication?.nodeId ?? null,
         role: id === 0 ? "master" : "slave",
-        state: info === null ? "unreachable" : "up",
+        state: info !== null ? "up" : silentSince === undefined ? "unreachable" : "down",
+        downSince: silentSince ?? null,
         // The brokers are read at slightly different times, so a replica can appear to be ahead.
         lagBytes: id === 0 || logEnd === null || end === null ? null : Math.max(0, logEnd - end),
         diskUsed: infoNumber(info, "commitLogDiskRatio"),
@@ -135,7 +146,7 @@ function replicaSet(
         ...(node ?? { ...unknown, id: null, address: member.address ?? member.peerAddress ?? member.id }),
         nodeId: member.id,
         role: member.role,
-        state: !isUp ? "down" : node?.state === "unreachable" ? "unreachable" : "up",
+        state: !isUp ? "down" : node?.error ? "unreachable" : "up",
         downSince: isUp ? null : (node?.downSince ?? member.lastContactAt),
         lagBytes: isUp && member.role !== "leader" ? (member.lagBytes ?? node?.lagBytes ?? null) : null,
       };

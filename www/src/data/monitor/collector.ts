@@ -1,7 +1,8 @@
 // Reads a cluster's state. One collector serves one cluster, across reconnections. Collecting changes nothing in it.
 
-import type { BrokerRef, Client } from "skylark-mq";
+import { type BrokerRef, type Client, RefusedError } from "skylark-mq";
 import type { Commands, DeadLetterCounts, DiagnosedGroup, PartialResult } from "skylark-mq/admin";
+import { missingFlag } from "../connection/server.ts";
 import { describe, describeFailures } from "../session.ts";
 import { isSystemTopic } from "../system-topics.ts";
 import { infoNumber, type Reading } from "./brokers.ts";
@@ -56,6 +57,8 @@ export class Collector {
   readonly #left = new Map<string, DepartedBroker>();
   /** The functions that end the current round's wait for a broker, by address. */
   readonly #waits = new Map<string, () => void>();
+  /** The registered brokers that have answered, by address, each with the time of its first unanswered request since. */
+  readonly #answered = new Map<string, number | undefined>();
   #registrations = "";
   #namesrvReports = true;
   #readings: readonly Reading[] = [];
@@ -76,6 +79,11 @@ export class Collector {
     const sizes = [...this.#sizes.values()].flatMap((topics) => topics.get(topic) ?? []);
     if (sizes.length === 0) return null;
     return sizes.reduce((a, b) => ({ queues: a.queues + b.queues, messages: a.messages + b.messages }));
+  }
+
+  /** Forgets which brokers have answered. Call it when the page may take another route to them. */
+  forgetAnswers(): void {
+    this.#answered.clear();
   }
 
   addEvent(event: ClusterEvent): void {
@@ -183,11 +191,18 @@ export class Collector {
     const unregistered = new Promise<never>((_, reject) =>
       this.#waits.set(address, () => reject(new Error(`${address} unregistered from the NameServer`))),
     );
+    const sentAt = this.now();
     let info: Reading["info"];
     try {
       info = await Promise.race([client.admin.brokerInfo(address), unregistered]);
-    } catch (error) {
-      return { reading: { ...broker, info: null, error: describe(error), replication: null }, report: null };
+      this.#answered.set(address, undefined);
+    } catch (failure) {
+      const error = describe(failure);
+      // A refusal by the broker or by the relay does not mean that the broker has stopped.
+      const hasStopped = this.#answered.has(address) && !(failure instanceof RefusedError || missingFlag(error));
+      const silentSince = hasStopped ? (this.#answered.get(address) ?? sentAt) : undefined;
+      if (hasStopped) this.#answered.set(address, silentSince);
+      return { reading: { ...broker, info: null, error, silentSince, replication: null }, report: null };
     }
     let report: BrokerHistory | null = null;
     const reportedAt = this.#reportedAt.get(address);
@@ -275,6 +290,8 @@ export class Collector {
       }
     }
     for (const { address } of readings) this.#left.delete(address);
+    // A broker can return with settings that refuse this page.
+    for (const address of this.#left.keys()) this.#answered.delete(address);
     this.#readings = readings;
   }
 }

@@ -3,7 +3,7 @@
 import Server from "lucide-solid/icons/server";
 import { createMemo, type JSX, Match, Show, Switch } from "solid-js";
 import { useCluster } from "../../data/context.ts";
-import { type BrokerNode, infoNumber, type ReplicaSet } from "../../data/monitor/brokers.ts";
+import { type BrokerNode, infoNumber, type ReplicaSet, unresponsiveSince } from "../../data/monitor/brokers.ts";
 import { brokerRoute, navigate, route } from "../../data/route.ts";
 import { f } from "../../i18n/index.ts";
 import { Chart } from "../../ui/chart.tsx";
@@ -49,7 +49,11 @@ export function BrokerDetail(props: { readonly address: string }): JSX.Element {
       <Show when={broker()} fallback={<EmptyState icon={<Server />} title={s().notFound(props.address)} />}>
         {(broker) => (
           <>
-            <Show when={broker().node.state === "down"}>
+            <Show
+              when={
+                broker().node.state === "down" && (broker().node.nodeId !== null || !unresponsiveSince(broker().node))
+              }
+            >
               <DownNotice {...broker()} />
             </Show>
             <Tabs

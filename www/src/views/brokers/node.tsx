@@ -2,7 +2,7 @@
 
 import { type JSX, Show } from "solid-js";
 import { useCluster } from "../../data/context.ts";
-import type { BrokerNode } from "../../data/monitor/brokers.ts";
+import { type BrokerNode, unresponsiveSince } from "../../data/monitor/brokers.ts";
 
 import { f } from "../../i18n/index.ts";
 import { Badge } from "../../ui/display.tsx";
@@ -34,7 +34,11 @@ export function StateBadge(props: { readonly node: BrokerNode }): JSX.Element {
       <Badge tone={({ up: "good", down: "bad", unreachable: "warn" } as const)[props.node.state]} dot>
         {s().states[props.node.state]}
       </Badge>{" "}
-      <Show when={props.node.downSince}>{(at) => <small>{s().since(f().moment(at(), monitor.now()))}</small>}</Show>
+      <Show when={props.node.downSince}>
+        {(at) => (
+          <small>{(unresponsiveSince(props.node) ? s().stoppedAt : s().since)(f().moment(at(), monitor.now()))}</small>
+        )}
+      </Show>
     </span>
   );
 }

@@ -21,6 +21,7 @@ export const s = defineStrings({
     asyncRisk:
       "Producers do not wait for the slave. If the master's disk is lost, so are the messages that the slave lacks.",
     states: { up: "Up", down: "Down", unreachable: "Unreachable" },
+    stoppedAt: (time: string): string => `stopped responding at ${time}`,
     since: (time: string): string => `since ${time}`,
     was: (role: string): string => `was ${role.toLowerCase()}`,
     leader: (node: string, term: number): string => `Leader ${node} · Term ${term}`,
@@ -91,6 +92,7 @@ export const s = defineStrings({
     replicationMode: (mode) => mode,
     asyncRisk: "Producer 不等待 Slave 确认。Master 磁盘损坏时，尚未复制的消息会丢失。",
     states: { up: "在线", down: "宕机", unreachable: "无法访问" },
+    stoppedAt: (time) => `${time} 停止响应`,
     since: (time) => `${time} 起`,
     was: (role) => `原 ${role}`,
     leader: (node, term) => `Leader ${node} · 任期 ${term}`,

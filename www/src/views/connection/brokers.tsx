@@ -3,7 +3,8 @@
 import { createEffect, createMemo, createSignal, Index, type JSX, on, Show } from "solid-js";
 import { isAuthenticationError, missingFlag } from "../../data/connection/server.ts";
 import { useCluster } from "../../data/context.ts";
-import type { BrokerNode } from "../../data/monitor/brokers.ts";
+import { type BrokerNode, unresponsiveSince } from "../../data/monitor/brokers.ts";
+import { f } from "../../i18n/index.ts";
 import { CodeBlock } from "../../ui/copy.tsx";
 import { Notice, UserText } from "../../ui/display.tsx";
 import { SignInDialog } from "./sign-in.tsx";
@@ -16,9 +17,11 @@ let hasPrompted = false;
 
 export default function BrokerNotices(): JSX.Element {
   const { session, monitor } = useCluster();
-  const failing = createMemo(() => monitor.nodes().filter(({ state }) => state === "unreachable"));
+  const failing = createMemo(() => monitor.nodes().filter(({ error }) => error !== ""));
+  const stopped = (): readonly BrokerNode[] => failing().filter(unresponsiveSince);
   const refusing = (): readonly BrokerNode[] => failing().filter(({ error }) => isAuthenticationError(error));
-  const unreachable = (): readonly BrokerNode[] => failing().filter(({ error }) => !isAuthenticationError(error));
+  const unreachable = (): readonly BrokerNode[] =>
+    failing().filter(({ state, error }) => state === "unreachable" && !isAuthenticationError(error));
   // A broker that registers after the page has connected may need another route.
   const addresses = createMemo(() =>
     failing()
@@ -28,14 +31,30 @@ export default function BrokerNotices(): JSX.Element {
   const [isChecked, setChecked] = createSignal(false);
   createEffect(on(addresses, () => void session.checkBrokers().then(() => setChecked(true))));
   return (
-    <Show when={isChecked()}>
-      <Show when={refusing().length > 0}>
-        <SignInNotice />
+    <>
+      <Index each={stopped().slice(0, MAX_LISTED)}>
+        {(node) => (
+          <Notice
+            tone="bad"
+            title={s().stoppedTitle(
+              `${node().name} (${node().address})`,
+              f().moment(node().downSince ?? 0, monitor.now()),
+            )}
+            testid="unresponsive"
+          >
+            {s().stoppedText}
+          </Notice>
+        )}
+      </Index>
+      <Show when={isChecked()}>
+        <Show when={refusing().length > 0}>
+          <SignInNotice />
+        </Show>
+        <Show when={unreachable().length > 0}>
+          <UnreachableNotice nodes={unreachable()} />
+        </Show>
       </Show>
-      <Show when={unreachable().length > 0}>
-        <UnreachableNotice nodes={unreachable()} />
-      </Show>
-    </Show>
+    </>
   );
 }
 

@@ -37,8 +37,8 @@ export function ConnectionGate(props: {
     if (status.kind === "connecting" && session.choice() === "server") return previous;
     return status.kind === "token" || status.kind === "signIn" ? status : undefined;
   });
-  const hasUnreachable = (): boolean =>
-    session.status().kind === "live" && monitor.nodes().some(({ state }) => state === "unreachable");
+  const hasFailing = (): boolean =>
+    session.status().kind === "live" && monitor.nodes().some(({ error }) => error !== "");
   return (
     <>
       <Show when={session.choice() === "tab"}>
@@ -69,7 +69,7 @@ export function ConnectionGate(props: {
         </Match>
         <Match when={monitor.ready() || props.isReady}>
           <Show when={waiting()}>{(status) => <DisconnectedNotice status={status()} />}</Show>
-          <Show when={hasUnreachable()}>
+          <Show when={hasFailing()}>
             <BrokerNotices />
           </Show>
           {props.children}

@@ -52,6 +52,9 @@ export const s = defineStrings({
     secretHint: "The keys stay in this tab's memory and are never stored, so a reload signs you out.",
     wrongCredentials: (detail: string): string => `The cluster refused these keys: ${detail}`,
 
+    stoppedTitle: (broker: string, time: string): string => `Broker ${broker} stopped responding at ${time}`,
+    stoppedText:
+      "The NameServer still lists it, so clients may keep trying it. Check its process, its host and the network.",
     unreachableTitle: (brokers: readonly string[]): string =>
       `This page cannot reach ${brokers.length === 1 ? "broker" : "brokers"} ${brokers.join(", ")}`,
     more: (count: number): string => `${count} more`,
@@ -132,6 +135,8 @@ export const s = defineStrings({
     secretHint: "密钥只保存在当前标签页的内存中，刷新页面后需要重新登录。",
     wrongCredentials: (detail) => `认证失败：${detail}`,
 
+    stoppedTitle: (broker, time) => `Broker ${broker} 于 ${time} 停止响应`,
+    stoppedText: "它仍注册在 NameServer 上，客户端可能会继续访问它。请检查它的进程、主机和网络。",
     unreachableTitle: (brokers) => `本页面无法访问 Broker ${brokers.join("、")}`,
     more: (count) => `另外 ${count} 个`,
     allowFix: (command) => `其他客户端不受影响。请加上以下参数重启 ${command}：`,

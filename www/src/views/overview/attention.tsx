@@ -6,7 +6,7 @@ import { createSignal, Index, type JSX, Show } from "solid-js";
 import { isAuthenticationError } from "../../data/connection/server.ts";
 import { useCluster } from "../../data/context.ts";
 import { localTopic, worstTopic } from "../../data/monitor/bridges.ts";
-import type { BrokerNode } from "../../data/monitor/brokers.ts";
+import { type BrokerNode, unresponsiveSince } from "../../data/monitor/brokers.ts";
 import type { Monitor } from "../../data/monitor/index.ts";
 import { brokerRoute, groupRoute, href, type Route, topicRoute } from "../../data/route.ts";
 import type { Session } from "../../data/session.ts";
@@ -106,9 +106,12 @@ function describeServerIssue(issue: Problem, monitor: Monitor, session: Session)
         : null;
       return node && { title: words.down(name), text: [since, leader, availability] };
     }
-    case "broker-unreachable":
+    case "broker-unreachable": {
+      const since = node && unresponsiveSince(node);
+      if (since) return { title: words.stopped(name, f().moment(since, monitor.now())), text: [availability] };
       // The relay's own reason is more precise than the client's advice around it.
       return { title: words.unreachable(name), text: [session.closeReason(subject) || issue.message] };
+    }
     case "unchecked":
       return isAuthenticationError(issue.message) ? { text: [words.signIn] } : undefined;
     case "disk-full":
