@@ -255,7 +255,7 @@ test("a large or binary body is copied and downloaded in full, and text cannot c
   assert.doesNotMatch(await page.locator("main").textContent(), /\u202E/);
 });
 
-test("a message's journey lists its retry before its dead letter, with each group's outcome and the trace", async () => {
+test("a message's journey lists each group's current state, with its retries and the trace", async () => {
   await createTopic(cluster, "orders", 1);
   await operator.applyGroup(await operator.planGroup("absent", {}, { create: true }));
   await operator.applyReset(await operator.planReset("absent", "earliest", { topics: ["orders"] }));
@@ -272,11 +272,12 @@ test("a message's journey lists its retry before its dead letter, with each grou
   await hasText("journey", "dead-letter queue");
   assert.deepEqual((await page.getByTestId("journey").locator("li > span").allInnerTexts()).slice(1), [
     "Stored on broker-a in queue 0",
-    "billing · Retry 1",
     "billing · Moved to the dead-letter queue",
     "shipping · Offset passed",
     "absent · Waiting",
   ]);
+  await page.getByTestId("journey").getByText("History (1)").click();
+  await page.getByTestId("journey").locator("li", { hasText: "billing" }).getByText("Retry 1").waitFor();
   await hasText("properties", "regioneu");
   await hasText("trace", /Sent.*Processedbilling[\d.:]+Failed/s);
   await assertAccessible(page, "message");

@@ -33,39 +33,36 @@ const TONES: Readonly<Record<MessageOutcome["status"], Tone>> = {
 interface Step {
   readonly text: string;
   readonly tone: Tone;
-  readonly at?: Date;
+  readonly at?: Date | null;
   readonly note?: string;
   readonly error?: string | null;
   readonly group?: string;
+  readonly history?: readonly { readonly text: string; readonly at: Date }[];
 }
 
-/** Returns the retries and dead letters of all groups in time order, and then each group's current state. */
+const FIRST_STATUSES: readonly MessageOutcome["status"][] = ["deadLettered", "failed", "passed"];
+
+/** Returns each group's current state, failures first. Its earlier attempts are part of that step. */
 function groupSteps(outcomes: readonly MessageOutcome[]): Step[] {
-  const events = outcomes.flatMap(({ group, retries, deadLetteredAt, status, error }): (Step & { at: Date })[] => [
-    ...retries.map((at, index) => ({ group, at, text: s().retry(index + 1), tone: "warn" as const })),
-    ...(deadLetteredAt
-      ? [
-          {
-            group,
-            at: deadLetteredAt,
-            error: status === "deadLettered" ? error : null,
-            text: s().outcomes.deadLettered,
-            tone: "bad" as const,
-          },
-        ]
-      : []),
-  ]);
-  const states = outcomes
-    .filter(({ status }) => status !== "deadLettered")
-    .sort((a, b) => Number(b.status === "passed") - Number(a.status === "passed"))
-    .map(({ group, status, ahead, nextAttemptAt, error }) => ({
-      group,
-      error,
-      text: s().outcomes[status],
-      tone: TONES[status],
-      note: nextAttemptAt ? s().nextAttempt(f().dateTime(nextAttemptAt)) : ahead > 0 ? s().ahead(ahead) : "",
-    }));
-  return [...events.sort((a, b) => a.at.getTime() - b.at.getTime()), ...states];
+  const rank = ({ status }: MessageOutcome): number => [...FIRST_STATUSES, status].indexOf(status);
+  return outcomes
+    .toSorted((a, b) => rank(a) - rank(b))
+    .map(({ group, status, ahead, nextAttemptAt, error, retries, deadLetteredAt }): Step => {
+      const isDead = status === "deadLettered";
+      const earlier = [
+        ...retries.map((at, index) => ({ at, text: s().retry(index + 1) })),
+        ...(deadLetteredAt && !isDead ? [{ at: deadLetteredAt, text: s().outcomes.deadLettered }] : []),
+      ];
+      return {
+        group,
+        error,
+        text: s().outcomes[status],
+        tone: TONES[status],
+        at: isDead ? deadLetteredAt : null,
+        note: nextAttemptAt ? s().nextAttempt(f().dateTime(nextAttemptAt)) : ahead > 0 ? s().ahead(ahead) : "",
+        history: earlier.sort((a, b) => a.at.getTime() - b.at.getTime()),
+      };
+    });
 }
 
 export function Journey(props: { readonly message: Message | MessageSummary }): JSX.Element {
@@ -123,6 +120,20 @@ export function Journey(props: { readonly message: Message | MessageSummary }): 
                   <small>
                     <UserText text={error()} />
                   </small>
+                )}
+              </Show>
+              <Show when={step().history?.length}>
+                {(count) => (
+                  <details>
+                    <summary>{s().history(count())}</summary>
+                    <Index each={step().history}>
+                      {(event) => (
+                        <p>
+                          {event().text} <small>{f().dateTime(event().at)}</small>
+                        </p>
+                      )}
+                    </Index>
+                  </details>
                 )}
               </Show>
             </li>

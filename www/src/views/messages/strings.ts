@@ -118,6 +118,7 @@ export const s = defineStrings({
     replicated: (address: string): string => `Replicated to ${address}`,
     notReplicated: (address: string): string => `Not yet replicated to ${address}`,
     replicaUnknown: (address: string): string => `Replica ${address} is unavailable`,
+    history: (count: number): string => `History (${count})`,
     retry: (attempt: number): string => `Retry ${attempt}`,
     outcomes: {
       waiting: "Waiting",
@@ -253,6 +254,7 @@ export const s = defineStrings({
     replicated: (address) => `已复制到 ${address}`,
     notReplicated: (address) => `尚未复制到 ${address}`,
     replicaUnknown: (address) => `副本 ${address} 不可用`,
+    history: (count) => `历史记录（${count}）`,
     retry: (attempt) => `第 ${attempt} 次重试`,
     outcomes: {
       waiting: "等待消费",
