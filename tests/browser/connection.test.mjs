@@ -243,7 +243,8 @@ test("a user who lacks permissions sees which, and never a healthy cluster", asy
 test("a read-only user works from a shared link", async (t) => {
   const settings = `${USERS}authorizationEnabled=true\n`;
   const namesrv = await start(t, ["namesrv"], { settings });
-  for (const name of ["a", "b"]) await start(t, ["broker", "--name", name, "--namesrv", namesrv.namesrv], { settings });
+  const startBroker = (name) => start(t, ["broker", "--name", name, "--namesrv", namesrv.namesrv], { settings });
+  const [frozen] = await Promise.all(["a", "b"].map(startBroker));
   const run = (command, user = "admin") =>
     runCommands(`skylark ${command} -n ${namesrv.namesrv} --access-key ${user} --secret-key correct-horse`);
   await waitFor("both brokers", () => run("status --expect a,b").catch(() => false));
@@ -279,4 +280,46 @@ test("a read-only user works from a shared link", async (t) => {
   ]) {
     await assert.rejects(run(`${command} --yes`, "viewer"), /NO_PERMISSION/, command);
   }
+
+  await t.test("the actions that the user lacks a permission for are disabled, with the reason", async () => {
+    for (const [route, ids] of [
+      [
+        { place: "groups", item: "billing", tab: "dlq" },
+        ["reset", "edit", "delete", "resend", "resend-all", "dismiss"],
+      ],
+      [{ place: "groups", item: "billing" }, ["unsubscribe"]],
+      [{ place: "access", item: "admin" }, ["change-password", "change-status", "delete"]],
+      [{ place: "topics" }, ["send", "create"]],
+      [{ place: "topics", topic: "orders" }, ["send", "edit", "delete"]],
+    ]) {
+      await goTo(page, route);
+      for (const id of ids)
+        await page.locator(`[data-testid="${id}"][aria-disabled="true"][title^="viewer"]`).waitFor();
+    }
+    await page.getByTestId("delete").press("Enter");
+    await expectText(page.getByTestId("toasts"), /viewer lacks the Delete permission on Topic:orders/);
+    await assertAccessible(page, "disabled actions");
+    await goTo(page, { place: "topics", action: "create" });
+    await expectText(page.getByRole("dialog"), /viewer lacks the Create permission on any topic/);
+    assert.equal(await page.getByTestId("submit").isDisabled(), true);
+    await page.keyboard.press("Escape");
+  });
+
+  await t.test("a broker that stops responding is down, and the browser is not blamed", async () => {
+    await goTo(page, { place: "overview" });
+    await expectText(page.getByTestId("stat-brokers"), /2\s*of 2/);
+    process.kill(frozen.pid, "SIGSTOP");
+    try {
+      await expectText(page.getByTestId("unresponsive"), /Broker a \(.*\) stopped responding at \d+:\d+/);
+      await expectText(page.getByTestId("stat-brokers"), /1\s*of 2\s*1 down/);
+      await expectText(page.getByTestId("attention"), /stopped responding at/);
+      assert.doesNotMatch(await page.locator("main").innerText(), /--origin|this (page|browser)|unaffected/i);
+      await goTo(page, { place: "cluster" });
+      await expectText(row(page, frozen.broker), /Down\s+stopped responding at/);
+    } finally {
+      process.kill(frozen.pid, "SIGCONT");
+    }
+    await brokerIsUp(page, frozen);
+    assert.equal(await page.getByTestId("unresponsive").count(), 0);
+  });
 });

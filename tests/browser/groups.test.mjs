@@ -57,9 +57,35 @@ test("three clicks from the Overview resend one dead letter, to its own group on
 test("a dead letter shows its reason as text, and links to its message", async () => {
   await openGroup("export", "dlq");
   await expectText(page.locator("tr", { hasText: "key-2" }).getByTestId("reason"), /Handler error: <b>no stock/);
+  const reason = page.locator("tr", { hasText: "key-2" }).getByTestId("reason").locator("bdi").first();
+  const overflow = await reason.evaluate((text) => {
+    text.append(" for an item of this order".repeat(8));
+    const range = new Range();
+    range.selectNodeContents(text);
+    return range.getBoundingClientRect().right - text.closest("td").getBoundingClientRect().right;
+  });
+  assert.ok(overflow <= 0, "a long reason is cut off");
   await page.locator("tr", { hasText: "key-2" }).locator("[data-column=time] a").click();
   await byId("message-id").waitFor();
   await expectText(page.locator("main"), /invoice 2/);
+});
+
+test("a queue's lag age is that of its next message, not of the last consumed one", async () => {
+  await createTopic(cluster, "ages", 2);
+  const sendTo = (id) => client.producer().send({ topic: "ages", body: "x" }, { queue: (queues) => queues[id] });
+  await sendTo(1);
+  await operator.applyGroup(await operator.planGroup("aged", {}, { create: true }));
+  await operator.applyReset(await operator.planReset("aged", "latest", { topics: ["ages"] }));
+  await sendTo(0);
+  const waitingMs = async () => (await operator.diagnoseGroups({ group: "aged" })).groups[0].diagnosis.waitingMs;
+  await waitFor("an older message in queue 0", async () => (await waitingMs()) > 2_000);
+  await sendTo(1);
+  await openGroup("aged");
+  await waitFor("a lower age in queue 1", async () => {
+    const ages = await byId("queues").locator("td[data-column=age]").allInnerTexts();
+    return Number.parseInt(ages[1], 10) < Number.parseInt(ages[0], 10);
+  });
+  await operator.deleteGroup("aged");
 });
 
 test("disabling a group keeps its other settings", () => disableGroup(page, cluster));

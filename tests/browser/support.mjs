@@ -127,6 +127,7 @@ export async function serve(home, args, env = {}, program = binary()) {
   assert.ok(first, `the server did not start:\n${words}`);
   const { namesrv, broker, brokers, playground, gateway } = JSON.parse(first[0]);
   return {
+    pid: child.pid,
     address: gateway,
     namesrv,
     broker,

@@ -3,8 +3,10 @@
 import { Dialog as Primitive } from "@kobalte/core/dialog";
 import X from "lucide-solid/icons/x";
 import { createSignal, type JSX, onCleanup, Show } from "solid-js";
+import type { Needs } from "../data/acl.ts";
 import { describe } from "../data/session.ts";
 import type { Word } from "../data/shell.ts";
+import { createRefusal } from "./action.tsx";
 import { CliEquivalent } from "./copy.tsx";
 import { ErrorNotice } from "./display.tsx";
 import { Field } from "./form.tsx";
@@ -70,6 +72,8 @@ export function FormDialog(props: {
   /** Marks the action as destructive. */
   readonly danger?: boolean;
   readonly disabled?: boolean;
+  /** The permissions for the action, if a link can open the dialog without an `ActionButton`. */
+  readonly needs?: Needs;
   /** A name that the user must type before the action runs. */
   readonly confirmName?: string | undefined;
   readonly cli?: readonly (readonly Word[])[];
@@ -81,12 +85,14 @@ export function FormDialog(props: {
   const [isBusy, setBusy] = createSignal(false);
   const [error, setError] = createSignal("");
   const [typed, setTyped] = createSignal("");
+  const refusal = createRefusal(() => props.needs);
+  const isDisabled = (): boolean => isBusy() || props.disabled || refusal() !== "";
   let confirmField: HTMLInputElement | undefined;
   const closed = new AbortController();
   onCleanup(() => closed.abort());
   const submit = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault();
-    if (isBusy() || props.disabled) return;
+    if (isDisabled()) return;
     if (props.confirmName !== undefined && typed().trim() !== props.confirmName) {
       confirmField?.focus();
       return void setError(common().confirmMismatch(props.confirmName));
@@ -124,14 +130,14 @@ export function FormDialog(props: {
           <CliEquivalent commands={props.cli ?? []} note={props.cliNote} />
         </div>
         <div class="dialog-foot">
-          <ErrorNotice error={error()} />
+          <ErrorNotice error={refusal() || error()} />
           <button type="button" onClick={() => props.onClose()}>
             {common().cancel}
           </button>
           <button
             type="submit"
             class={props.danger ? "danger primary" : "primary"}
-            aria-disabled={isBusy() || props.disabled}
+            aria-disabled={isDisabled()}
             data-testid="submit"
           >
             <Show when={isBusy()}>

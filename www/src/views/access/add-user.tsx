@@ -105,6 +105,7 @@ export function AddUser(props: { readonly onChange: () => void; readonly onClose
   return (
     <Show when={outcome() === undefined} fallback={credentials()}>
       <FormDialog
+        needs="super"
         title={s().addUser}
         submitLabel={isCreated() ? s().retryGrant : s().createUser}
         cli={name() === "" ? [] : commands()}

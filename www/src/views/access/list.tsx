@@ -4,6 +4,7 @@ import KeyRound from "lucide-solid/icons/key-round";
 import Plus from "lucide-solid/icons/plus";
 import { Index, type JSX, Show } from "solid-js";
 import { href, route, updateRoute } from "../../data/route.ts";
+import { ActionButton } from "../../ui/action.tsx";
 import { CliEquivalent } from "../../ui/copy.tsx";
 import { Badge, EmptyState, Loading, UserText } from "../../ui/display.tsx";
 import { FilterInput } from "../../ui/form.tsx";
@@ -52,8 +53,8 @@ export function UserList(props: AccessProps): JSX.Element {
       text.toLowerCase().includes(route().q?.trim().toLowerCase() ?? ""),
     );
   const add = (
-    <button
-      type="button"
+    <ActionButton
+      needs="super"
       class="primary"
       disabled={props.failed && props.accounts === null}
       data-testid="create"
@@ -61,7 +62,7 @@ export function UserList(props: AccessProps): JSX.Element {
     >
       <Plus size={16} />
       {s().addUser}
-    </button>
+    </ActionButton>
   );
   const empty = (
     <EmptyState icon={<KeyRound />} title={s().noUsers}>

@@ -6,6 +6,7 @@ import type { Action, Permission } from "skylark-mq/admin";
 import { createEffect, createMemo, createSignal, For, Index, type JSX, on, Show } from "solid-js";
 import { useCluster } from "../../data/context.ts";
 import { describe } from "../../data/session.ts";
+import { ActionButton } from "../../ui/action.tsx";
 import { FormDialog } from "../../ui/dialog.tsx";
 import { Badge, escapeControls, Notice, UserText } from "../../ui/display.tsx";
 import { Diff, Field } from "../../ui/form.tsx";
@@ -118,15 +119,15 @@ export function Matrix(props: { readonly account: Account; readonly onChange: ()
           <button type="button" disabled={!hasEdits()} data-testid="discard" onClick={discard}>
             {s().discard}
           </button>
-          <button
-            type="button"
+          <ActionButton
+            needs="super"
             class="primary"
             disabled={!hasEdits() || isInvalid()}
             data-testid="review"
             onClick={() => setReviewing(true)}
           >
             {s().review(hasEdits() ? changed().length : 0)}
-          </button>
+          </ActionButton>
         </div>
       </div>
       <Show when={isReviewing()}>

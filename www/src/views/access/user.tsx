@@ -6,6 +6,7 @@ import { createEffect, createMemo, createSignal, Index, type JSX, Show } from "s
 import { Dynamic } from "solid-js/web";
 import { useCluster } from "../../data/context.ts";
 import { navigate, route } from "../../data/route.ts";
+import { ActionButton } from "../../ui/action.tsx";
 import { command } from "../../ui/cli-words.ts";
 import { CliEquivalent } from "../../ui/copy.tsx";
 import { FormDialog } from "../../ui/dialog.tsx";
@@ -35,16 +36,16 @@ export function UserDetail(props: AccessProps & { readonly name: string }): JSX.
   createEffect(() => account() === undefined && setDialog());
   const actions = (
     <Show when={account()}>
-      <button type="button" data-testid="change-password" onClick={() => setDialog("password")}>
+      <ActionButton needs="super" data-testid="change-password" onClick={() => setDialog("password")}>
         <KeyRound size={15} />
         {s().changePassword}
-      </button>
-      <button type="button" data-testid="change-status" onClick={() => setDialog("status")}>
+      </ActionButton>
+      <ActionButton needs="super" data-testid="change-status" onClick={() => setDialog("status")}>
         {account()?.enabled ? s().disable : s().enable}
-      </button>
-      <button type="button" class="danger" data-testid="delete" onClick={() => setDialog("delete")}>
+      </ActionButton>
+      <ActionButton needs="super" class="danger" data-testid="delete" onClick={() => setDialog("delete")}>
         <Trash size={15} /> {s().delete}
-      </button>
+      </ActionButton>
     </Show>
   );
   const badges = (

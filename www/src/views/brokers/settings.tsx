@@ -1,12 +1,14 @@
 // A broker's settings and runtime statistics, as tables of names and values.
 
 import { createSignal, type JSX, Show } from "solid-js";
+import { NEEDS } from "../../data/acl.ts";
 import { useCluster } from "../../data/context.ts";
 import { type BrokerNode, infoNumber, type ReplicaSet } from "../../data/monitor/brokers.ts";
 import { poll } from "../../data/poll.ts";
 import { route, updateRoute } from "../../data/route.ts";
 import { f } from "../../i18n/index.ts";
 import { sentences } from "../../i18n/strings.ts";
+import { ActionButton } from "../../ui/action.tsx";
 import { CliEquivalent } from "../../ui/copy.tsx";
 import { FormDialog } from "../../ui/dialog.tsx";
 import { ErrorNotice, Loading, Notice, UserText } from "../../ui/display.tsx";
@@ -83,9 +85,14 @@ function Entries(props: {
       header: () => s().edit,
       numeric: true,
       cell: (row) => (
-        <button type="button" class="link" aria-label={s().editSetting(row()[0])} onClick={() => props.onEdit?.(row())}>
+        <ActionButton
+          needs={NEEDS.updateCluster}
+          class="link"
+          aria-label={s().editSetting(row()[0])}
+          onClick={() => props.onEdit?.(row())}
+        >
           {s().edit}
-        </button>
+        </ActionButton>
       ),
     });
   }

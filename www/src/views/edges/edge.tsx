@@ -3,6 +3,7 @@
 import Trash from "lucide-solid/icons/trash";
 import type { Edge } from "skylark-mq/admin";
 import { createMemo, createSignal, type JSX, Show } from "solid-js";
+import { NEEDS } from "../../data/acl.ts";
 import { useCluster } from "../../data/context.ts";
 import { centerTopic } from "../../data/monitor/bridges.ts";
 import { EDGE_TONES } from "../../data/monitor/edges.ts";
@@ -10,6 +11,7 @@ import { isEdgeEvent } from "../../data/monitor/events.ts";
 import { navigate, route } from "../../data/route.ts";
 import type { Word } from "../../data/shell.ts";
 import { f } from "../../i18n/index.ts";
+import { ActionButton } from "../../ui/action.tsx";
 import { command, option } from "../../ui/cli-words.ts";
 import { CliEquivalent } from "../../ui/copy.tsx";
 import { FormDialog } from "../../ui/dialog.tsx";
@@ -32,9 +34,14 @@ export function EdgeDetail(props: { readonly name: string }): JSX.Element {
   });
   const forget = (
     <Show when={edge()}>
-      <button type="button" class="danger" data-testid="forget" onClick={() => setForgetting(edge())}>
+      <ActionButton
+        needs={NEEDS.updateCluster}
+        class="danger"
+        data-testid="forget"
+        onClick={() => setForgetting(edge())}
+      >
         <Trash size={15} /> {s().forget}
-      </button>
+      </ActionButton>
     </Show>
   );
   const missing = (

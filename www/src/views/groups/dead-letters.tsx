@@ -4,6 +4,7 @@ import CircleCheck from "lucide-solid/icons/circle-check";
 import RefreshCw from "lucide-solid/icons/refresh-cw";
 import type { DeadLetter } from "skylark-mq/admin";
 import { createEffect, createMemo, createSignal, type JSX, on, Show } from "solid-js";
+import { NEEDS } from "../../data/acl.ts";
 import { useCluster } from "../../data/context.ts";
 import { delay } from "../../data/delay.ts";
 import { messageRoute } from "../../data/message-route.ts";
@@ -11,6 +12,7 @@ import type { GroupSummary } from "../../data/monitor/index.ts";
 import { poll } from "../../data/poll.ts";
 import { href, navigate, route, topicRoute, updateRoute } from "../../data/route.ts";
 import { f } from "../../i18n/index.ts";
+import { ActionButton } from "../../ui/action.tsx";
 import { command } from "../../ui/cli-words.ts";
 import { CliEquivalent } from "../../ui/copy.tsx";
 import { Badge, EmptyState, ErrorNotice, Loading, UserText } from "../../ui/display.tsx";
@@ -87,7 +89,7 @@ export function DeadLetters(props: { readonly group: GroupSummary }): JSX.Elemen
     page.refresh();
     monitor.refresh();
   };
-  const columns = createColumns((deadLetter) => setResending([withoutBody(deadLetter)]), monitor.now);
+  const columns = createColumns(name, (deadLetter) => setResending([withoutBody(deadLetter)]), monitor.now);
 
   /** The cursor of the page before each visited one. After a reload, "Newer" leads to the first page. */
   const previous = new Map<string | undefined, string | undefined>();
@@ -138,30 +140,30 @@ export function DeadLetters(props: { readonly group: GroupSummary }): JSX.Elemen
             {added() > 0 ? s().showNew(added()) : s().refresh}
           </button>
           <div class="row group-bulk">
-            <button
-              type="button"
+            <ActionButton
+              needs={NEEDS.resend(name)}
               disabled={selected().size === 0}
               data-testid="resend-selected"
               onClick={() => setResending([...selected().values()])}
             >
               {s().resendSelected(selected().size)}
-            </button>
-            <button
-              type="button"
+            </ActionButton>
+            <ActionButton
+              needs={NEEDS.resend(name)}
               disabled={!hasBulk()}
               data-testid="resend-all"
               onClick={() => setResending(matches() ?? "pending")}
             >
               {matches() ? s().resendMatches(listed()) : s().resendAll}
-            </button>
-            <button
-              type="button"
+            </ActionButton>
+            <ActionButton
+              needs={NEEDS.dismiss}
               disabled={selected().size === 0 && !hasBulk()}
               data-testid="dismiss"
               onClick={() => setDismissing(selected().size > 0 ? [...selected().values()] : (matches() ?? "pending"))}
             >
               {s().dismiss}
-            </button>
+            </ActionButton>
             <button type="button" disabled={listed() === 0} data-testid="export" onClick={() => setExporting(true)}>
               {s().export}
             </button>
@@ -244,7 +246,11 @@ function Reason(props: { readonly properties: DeadLetter["properties"] }): JSX.E
   );
 }
 
-function createColumns(onResend: (deadLetter: DeadLetter) => void, now: () => number): readonly Column<DeadLetter>[] {
+function createColumns(
+  group: string,
+  onResend: (deadLetter: DeadLetter) => void,
+  now: () => number,
+): readonly Column<DeadLetter>[] {
   return [
     {
       id: "time",
@@ -305,9 +311,9 @@ function createColumns(onResend: (deadLetter: DeadLetter) => void, now: () => nu
       header: () => s().action,
       numeric: true,
       cell: (row) => (
-        <button type="button" class="small" data-testid="resend" onClick={() => onResend(row())}>
+        <ActionButton needs={NEEDS.resend(group)} class="small" data-testid="resend" onClick={() => onResend(row())}>
           {row().resent ? s().resendAgain : s().resend}
-        </button>
+        </ActionButton>
       ),
     },
   ];

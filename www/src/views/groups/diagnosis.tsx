@@ -2,12 +2,14 @@
 
 import type { GroupDiagnosis, MessagePosition } from "skylark-mq/admin";
 import { createSignal, type JSX, Show } from "solid-js";
+import { NEEDS } from "../../data/acl.ts";
 import { useCluster } from "../../data/context.ts";
 import { messageRoute } from "../../data/message-route.ts";
 import type { GroupSummary } from "../../data/monitor/index.ts";
 import { href } from "../../data/route.ts";
 import { f } from "../../i18n/index.ts";
 import { sentences } from "../../i18n/strings.ts";
+import { ActionButton } from "../../ui/action.tsx";
 import { describeCause, describeTrend } from "../../ui/diagnosis.ts";
 import { Notice, type Tone, UserText } from "../../ui/display.tsx";
 import { Card } from "../../ui/page.tsx";
@@ -44,9 +46,14 @@ export function Diagnosis(props: { readonly group: GroupSummary }): JSX.Element 
           <a class="button small" href={href(messageRoute(head()))}>
             {s().viewNext}
           </a>
-          <button type="button" class="small" data-testid="skip" onClick={() => setSkipping(head())}>
+          <ActionButton
+            needs={NEEDS.moveOffsets(props.group.group)}
+            class="small"
+            data-testid="skip"
+            onClick={() => setSkipping(head())}
+          >
             {s().skip}
-          </button>
+          </ActionButton>
         </>
       )}
     </Show>

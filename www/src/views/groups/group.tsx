@@ -6,11 +6,13 @@ import Trash from "lucide-solid/icons/trash";
 import Users from "lucide-solid/icons/users";
 import { createEffect, createMemo, createSignal, type JSX, Show } from "solid-js";
 import { Dynamic } from "solid-js/web";
+import { NEEDS } from "../../data/acl.ts";
 import { useCluster } from "../../data/context.ts";
 import type { GroupSummary } from "../../data/monitor/index.ts";
 import { poll } from "../../data/poll.ts";
 import { groupRoute, route } from "../../data/route.ts";
 import { f } from "../../i18n/index.ts";
+import { ActionButton } from "../../ui/action.tsx";
 import { EmptyState, ErrorNotice, escapeControls, Loading } from "../../ui/display.tsx";
 import { Card, Page, Tabs } from "../../ui/page.tsx";
 import { Consumers } from "./consumers.tsx";
@@ -52,17 +54,22 @@ export function GroupDetail(props: { readonly name: string }): JSX.Element {
   };
   const actions = (
     <Show when={group()}>
-      <button type="button" data-testid="reset" onClick={() => setDialog("reset")}>
+      <ActionButton needs={NEEDS.moveOffsets(props.name)} data-testid="reset" onClick={() => setDialog("reset")}>
         <RotateCcw size={15} />
         {s().reset}
-      </button>
-      <button type="button" data-testid="edit" onClick={() => setDialog("edit")}>
+      </ActionButton>
+      <ActionButton needs={NEEDS.saveGroup(props.name)} data-testid="edit" onClick={() => setDialog("edit")}>
         <Pencil size={15} />
         {s().edit}
-      </button>
-      <button type="button" class="danger" data-testid="delete" onClick={() => setDialog("delete")}>
+      </ActionButton>
+      <ActionButton
+        needs={NEEDS.deleteGroup(props.name)}
+        class="danger"
+        data-testid="delete"
+        onClick={() => setDialog("delete")}
+      >
         <Trash size={15} /> {s().delete}
-      </button>
+      </ActionButton>
     </Show>
   );
   const missing = (

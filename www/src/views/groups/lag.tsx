@@ -2,15 +2,18 @@
 
 import type { GroupQueue, MessagePosition } from "skylark-mq/admin";
 import { createMemo, createSignal, type JSX, Show } from "solid-js";
+import { NEEDS } from "../../data/acl.ts";
 import { useCluster } from "../../data/context.ts";
 import { liteParent } from "../../data/lite-topics.ts";
 import { messageRoute } from "../../data/message-route.ts";
 import type { GroupSummary } from "../../data/monitor/index.ts";
-import { poll } from "../../data/poll.ts";
+import { type Polled, poll } from "../../data/poll.ts";
+import { type QueueHeads, readQueueHeads } from "../../data/queue-heads.ts";
 import { findQueueOwners, MAX_ASKED, queueId } from "../../data/queue-owners.ts";
 import { groupRoute, href, navigate, route, topicRoute } from "../../data/route.ts";
 import { describe } from "../../data/session.ts";
 import { f } from "../../i18n/index.ts";
+import { ActionButton } from "../../ui/action.tsx";
 import { Chart, type Series } from "../../ui/chart.tsx";
 import { command } from "../../ui/cli-words.ts";
 import { CliEquivalent } from "../../ui/copy.tsx";
@@ -28,7 +31,7 @@ import { SkipMessage, Unsubscribe } from "./remedies.tsx";
 
 import { s } from "./strings.ts";
 
-const OWNERS_POLL_MS = 5_000;
+const QUEUES_POLL_MS = 5_000;
 
 interface Props {
   readonly group: GroupSummary;
@@ -61,11 +64,6 @@ export function Lag(props: Props): JSX.Element {
       <CliEquivalent commands={[command("group describe", props.group.group)]} />
     </>
   );
-}
-
-/** Returns an upper bound of the age of a queue's oldest unconsumed message in ms, or null if there is none. */
-function age({ lag, lastConsumedAt }: GroupQueue, now: number): number | null {
-  return lag > 0 && lastConsumedAt !== null ? Math.max(0, now - lastConsumedAt.getTime()) : null;
 }
 
 const describeAge = (ms: number | null): string => (ms === null ? "–" : f().span(ms));
@@ -147,9 +145,23 @@ function Queues(props: Props): JSX.Element {
     session,
     () => props.group.members.map(({ clientId }) => clientId).join("\n") || null,
     (commands, clientIds) => findQueueOwners(commands, name, clientIds.split("\n")),
-    OWNERS_POLL_MS,
+    QUEUES_POLL_MS,
   );
   const owner = ({ queue }: GroupQueue): string | undefined => assignment.value()?.owners.get(queueId(queue));
+  const heads: Polled<QueueHeads> = poll(
+    session,
+    () => name,
+    ({ operator }, _, signal) => readQueueHeads(operator, props.group.queues, heads.value(), signal),
+    QUEUES_POLL_MS,
+  );
+  const age = ({ queue, lag }: GroupQueue): number | null => {
+    const head = heads.value()?.get(queueId(queue));
+    const [since, oldest] = [props.group.waitingSince, props.group.diagnosis.waitingMs];
+    if (lag === 0 || !head || !oldest) return null;
+    // A head can be outdated, but no queue's message is older than the group's oldest.
+    const readAt = since === null ? monitor.now() : since + oldest;
+    return Math.max(0, Math.min(readAt - head.storedAt, oldest));
+  };
   const [skipping, setSkipping] = createSignal<MessagePosition>();
   // The offset of a pop group's row is not that of its first unacknowledged message.
   const withNext = async ({ queue }: GroupQueue, use: (position: MessagePosition) => void): Promise<void> => {
@@ -168,9 +180,13 @@ function Queues(props: Props): JSX.Element {
     sort: (row) => row[id],
     cell: (row) => (
       <Show when={id === "offset" && row().lag > 0} fallback={f().count(row()[id])}>
-        <button type="button" class="link group-skip" onClick={() => withNext(row(), setSkipping)}>
+        <ActionButton
+          needs={NEEDS.moveOffsets(name)}
+          class="link group-skip"
+          onClick={() => withNext(row(), setSkipping)}
+        >
           {s().skip}
-        </button>
+        </ActionButton>
         <button
           type="button"
           class="link"
@@ -229,8 +245,8 @@ function Queues(props: Props): JSX.Element {
       header: () => s().delay,
       numeric: true,
       optional: true,
-      sort: (row) => age(row, monitor.now()),
-      cell: (row) => <>{describeAge(age(row(), monitor.now()))}</>,
+      sort: age,
+      cell: (row) => <>{describeAge(age(row()))}</>,
     },
     {
       id: "owner",

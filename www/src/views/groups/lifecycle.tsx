@@ -1,6 +1,7 @@
 // The dialogs that create and delete a consumer group.
 
 import { createSignal, type JSX, Show } from "solid-js";
+import { NEEDS } from "../../data/acl.ts";
 import { useCluster } from "../../data/context.ts";
 import type { GroupSummary } from "../../data/monitor/index.ts";
 import { poll } from "../../data/poll.ts";
@@ -41,6 +42,7 @@ export function CreateGroup(props: { readonly onClose: () => void }): JSX.Elemen
   };
   return (
     <FormDialog
+      needs={NEEDS.saveGroup()}
       title={s().create}
       submitLabel={s().createSubmit}
       cli={name() === "" ? [] : [command("group create", name())]}

@@ -3,10 +3,12 @@
 import Plus from "lucide-solid/icons/plus";
 import Users from "lucide-solid/icons/users";
 import { createMemo, For, type JSX, Show } from "solid-js";
+import { NEEDS } from "../../data/acl.ts";
 import { useCluster } from "../../data/context.ts";
 import type { GroupSummary } from "../../data/monitor/index.ts";
 import { groupRoute, href, route, topicRoute, updateRoute } from "../../data/route.ts";
 import { f } from "../../i18n/index.ts";
+import { ActionButton } from "../../ui/action.tsx";
 import { CliEquivalent } from "../../ui/copy.tsx";
 import { formatTotal } from "../../ui/diagnosis.ts";
 import { Badge, EmptyState, ErrorNotice, Loading } from "../../ui/display.tsx";
@@ -30,10 +32,15 @@ export function GroupList(): JSX.Element {
     return (monitor.groups() ?? []).filter(matches);
   });
   const create = (
-    <button type="button" class="primary" data-testid="create" onClick={() => updateRoute({ action: "create" })}>
+    <ActionButton
+      needs={NEEDS.saveGroup()}
+      class="primary"
+      data-testid="create"
+      onClick={() => updateRoute({ action: "create" })}
+    >
       <Plus size={16} />
       {s().create}
-    </button>
+    </ActionButton>
   );
   const empty = (
     <EmptyState icon={<Users />} title={s().noGroups}>

@@ -2,10 +2,12 @@
 
 import type { GroupQueue, MessagePosition } from "skylark-mq/admin";
 import { createSignal, For, type JSX, Show } from "solid-js";
+import { NEEDS } from "../../data/acl.ts";
 import { useCluster } from "../../data/context.ts";
 import { positionId } from "../../data/message-route.ts";
 import type { GroupSummary } from "../../data/monitor/index.ts";
 import { poll } from "../../data/poll.ts";
+import { ActionButton } from "../../ui/action.tsx";
 import { command, option } from "../../ui/cli-words.ts";
 import { FormDialog } from "../../ui/dialog.tsx";
 import { ErrorNotice, UserText } from "../../ui/display.tsx";
@@ -96,14 +98,14 @@ export function Unsubscribe(props: { readonly group: GroupSummary }): JSX.Elemen
     <>
       <Show when={candidates()[0]}>
         {(first) => (
-          <button
-            type="button"
+          <ActionButton
+            needs={NEEDS.deleteGroup(name)}
             class="small"
             data-testid="unsubscribe"
             onClick={() => setTopic(props.group.diagnosis.unusedTopics[0] ?? first())}
           >
             {s().removeOffsets}
-          </button>
+          </ActionButton>
         )}
       </Show>
       <Show when={topic()}>

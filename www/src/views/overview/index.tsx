@@ -2,11 +2,13 @@
 
 import Sparkles from "lucide-solid/icons/sparkles";
 import { createMemo, Index, type JSX, lazy, Show, Suspense } from "solid-js";
+import { NEEDS } from "../../data/acl.ts";
 import { useCluster } from "../../data/context.ts";
 import { isEdgeEvent } from "../../data/monitor/events.ts";
 import { groupRoute, href, type Route, topicRoute } from "../../data/route.ts";
 import { f } from "../../i18n/index.ts";
 import { PlaygroundLink } from "../../layout/navigation.tsx";
+import { ActionButton } from "../../ui/action.tsx";
 import { formatTotal } from "../../ui/diagnosis.ts";
 import { EmptyState, Stat } from "../../ui/display.tsx";
 import { Card, Page } from "../../ui/page.tsx";
@@ -99,9 +101,9 @@ function GettingStarted(): JSX.Element {
   const { session, demo } = useCluster();
   const actions = (
     <>
-      <button type="button" class="primary" onClick={demo.start}>
+      <ActionButton needs={NEEDS.send()} class="primary" onClick={demo.start}>
         {s().loadSample}
-      </button>
+      </ActionButton>
       <a class="button" href={href({ place: "topics", action: "send" })}>
         {s().sendFirst}
       </a>

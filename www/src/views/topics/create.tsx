@@ -2,6 +2,7 @@
 
 import type { TopicSettings } from "skylark-mq/admin";
 import { createSignal, For, type JSX } from "solid-js";
+import { NEEDS } from "../../data/acl.ts";
 import { useCluster } from "../../data/context.ts";
 import { navigate, topicRoute } from "../../data/route.ts";
 import { describeFailures } from "../../data/session.ts";
@@ -43,6 +44,7 @@ export function CreateDialog(props: { readonly topic: string; readonly onClose: 
   };
   return (
     <FormDialog
+      needs={NEEDS.saveTopic()}
       title={s().create}
       submitLabel={s().create}
       cli={[["topic", "create", topicArgument(topic() || "NAME"), settingFlags(settings(), broker())]]}

@@ -2,6 +2,7 @@
 
 import type { TopicDescription } from "skylark-mq/admin";
 import { type JSX, Show } from "solid-js";
+import { NEEDS } from "../../data/acl.ts";
 import { useCluster } from "../../data/context.ts";
 import { navigate } from "../../data/route.ts";
 import { topicArgument } from "../../ui/cli-words.ts";
@@ -35,6 +36,7 @@ export function DeleteDialog(props: {
   };
   return (
     <FormDialog
+      needs={NEEDS.deleteTopic(topic)}
       title={s().deleteTopic(topic)}
       submitLabel={s().deleteSubmit}
       danger

@@ -2,6 +2,7 @@
 
 import type { TopicDescription, TopicSettings } from "skylark-mq/admin";
 import { createMemo, createResource, createSignal, For, type JSX, Show, untrack } from "solid-js";
+import { NEEDS } from "../../data/acl.ts";
 import { useCluster } from "../../data/context.ts";
 import type { Word } from "../../data/shell.ts";
 import { type DrainProgress, lagInRemovedQueues, type Shrink, waitUntilDrained } from "../../data/shrink.ts";
@@ -288,6 +289,7 @@ export function EditDialog(props: {
   };
   return (
     <FormDialog
+      needs={NEEDS.saveTopic(topic)}
       title={s().editTopic(topic)}
       submitLabel={submitLabel()}
       danger={shrunk().length > 0 && !isDrain()}

@@ -5,10 +5,12 @@ import Pencil from "lucide-solid/icons/pencil";
 import Plus from "lucide-solid/icons/plus";
 import Send from "lucide-solid/icons/send";
 import { createMemo, type JSX, Show } from "solid-js";
+import { NEEDS } from "../../data/acl.ts";
 import { useCluster } from "../../data/context.ts";
 import type { TopicSummary } from "../../data/monitor/index.ts";
 import { href, route, topicRoute, updateRoute } from "../../data/route.ts";
 import { f } from "../../i18n/index.ts";
+import { ActionButton } from "../../ui/action.tsx";
 import { CliEquivalent } from "../../ui/copy.tsx";
 import { formatTotal } from "../../ui/diagnosis.ts";
 import { Badge, EmptyState } from "../../ui/display.tsx";
@@ -114,26 +116,31 @@ export function TopicList(): JSX.Element {
     },
   ];
   const sendButton = (): JSX.Element => (
-    <button type="button" data-testid="send" onClick={() => updateRoute({ action: "send" })}>
+    <ActionButton needs={NEEDS.send()} data-testid="send" onClick={() => updateRoute({ action: "send" })}>
       <Send size={15} /> {s().send}
-    </button>
+    </ActionButton>
   );
   const actions = (
     <>
       {sendButton()}
-      <button type="button" class="primary" data-testid="create" onClick={() => updateRoute({ action: "create" })}>
+      <ActionButton
+        needs={NEEDS.saveTopic()}
+        class="primary"
+        data-testid="create"
+        onClick={() => updateRoute({ action: "create" })}
+      >
         <Plus size={15} /> {s().create}
-      </button>
+      </ActionButton>
     </>
   );
   const start = (
     <>
-      <button type="button" class="primary" onClick={() => updateRoute({ action: "send" })}>
+      <ActionButton needs={NEEDS.send()} class="primary" onClick={() => updateRoute({ action: "send" })}>
         {s().send}
-      </button>
-      <button type="button" onClick={demo.start}>
+      </ActionButton>
+      <ActionButton needs={NEEDS.send()} onClick={demo.start}>
         {s().loadSample}
-      </button>
+      </ActionButton>
     </>
   );
   const empty = (

@@ -2,6 +2,7 @@
 
 import Send from "lucide-solid/icons/send";
 import { createMemo, createSignal, type JSX, onCleanup, Show } from "solid-js";
+import { NEEDS } from "../../data/acl.ts";
 import { useCluster } from "../../data/context.ts";
 import { hasLiteType } from "../../data/lite-topics.ts";
 import { messageRoute } from "../../data/message-route.ts";
@@ -12,6 +13,7 @@ import { describe } from "../../data/session.ts";
 import type { Word } from "../../data/shell.ts";
 import { f } from "../../i18n/index.ts";
 import { sentences } from "../../i18n/strings.ts";
+import { createRefusal } from "../../ui/action.tsx";
 import { option, topicArgument } from "../../ui/cli-words.ts";
 import { CliEquivalent } from "../../ui/copy.tsx";
 import { Dialog } from "../../ui/dialog.tsx";
@@ -107,9 +109,10 @@ export function SendDialog(props: {
     count: parseCount(draft().count, MAX_COUNT) ?? 1,
   });
 
+  const refusal = createRefusal(() => NEEDS.send(topic() || undefined));
   const send = async (event: Event): Promise<void> => {
     event.preventDefault();
-    if (progress()) return;
+    if (progress() || refusal()) return;
     const [client, message] = [session.client(), template()];
     setResult(null);
     setError(nameError(topic()) || Object.values(errors()).find(Boolean) || (client ? "" : s().offline));
@@ -214,7 +217,7 @@ export function SendDialog(props: {
           <Show when={result()} keyed>
             {(result) => <SendResult result={result} />}
           </Show>
-          <ErrorNotice error={error()} />
+          <ErrorNotice error={refusal() || error()} />
           <Show when={(progress()?.total ?? 0) > 1} fallback={<small class="send-note">{s().sendShortcut}</small>}>
             <label class="send-progress" data-testid="send-progress">
               <small>{s().sending(progress()?.sent ?? 0, progress()?.total ?? 0)}</small>
@@ -224,7 +227,12 @@ export function SendDialog(props: {
           <button type="button" data-testid="send-close" onClick={() => (progress() ? stop.abort() : close())}>
             {progress() ? common().cancel : common().close}
           </button>
-          <button type="submit" class="primary" aria-disabled={progress() !== null} data-testid="submit">
+          <button
+            type="submit"
+            class="primary"
+            aria-disabled={progress() !== null || refusal() !== ""}
+            data-testid="submit"
+          >
             {progress() ? <span class="spinner" /> : <Send size={15} />} {s().sendSubmit}
           </button>
         </div>

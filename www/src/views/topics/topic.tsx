@@ -6,12 +6,14 @@ import Send from "lucide-solid/icons/send";
 import Trash from "lucide-solid/icons/trash";
 import type { TopicDescription } from "skylark-mq/admin";
 import { createMemo, type JSX, Match, Show, Switch } from "solid-js";
+import { NEEDS } from "../../data/acl.ts";
 import { useCluster } from "../../data/context.ts";
 import { countLiteTopics, hasLiteType } from "../../data/lite-topics.ts";
 import type { TopicSummary } from "../../data/monitor/index.ts";
 import { poll } from "../../data/poll.ts";
 import { route, topicRoute, updateRoute } from "../../data/route.ts";
 import { f } from "../../i18n/index.ts";
+import { ActionButton } from "../../ui/action.tsx";
 import { Chart } from "../../ui/chart.tsx";
 import { Badge, EmptyState, ErrorNotice, escapeControls, Loading, Stat } from "../../ui/display.tsx";
 import { markers } from "../../ui/events.ts";
@@ -68,16 +70,16 @@ export function TopicPage(props: { readonly topic: string }): JSX.Element {
   );
   const actions = (
     <Show when={!isMissing()}>
-      <button type="button" class="primary" data-testid="send" onClick={open("send")}>
+      <ActionButton needs={NEEDS.send(topic)} class="primary" data-testid="send" onClick={open("send")}>
         <Send size={15} /> {s().send}
-      </button>
+      </ActionButton>
       <MapLink topic={topic} />
-      <button type="button" data-testid="edit" onClick={open("edit")}>
+      <ActionButton needs={NEEDS.saveTopic(topic)} data-testid="edit" onClick={open("edit")}>
         <Pencil size={15} /> {s().edit}
-      </button>
-      <button type="button" class="danger" data-testid="delete" onClick={open("delete")}>
+      </ActionButton>
+      <ActionButton needs={NEEDS.deleteTopic(topic)} class="danger" data-testid="delete" onClick={open("delete")}>
         <Trash size={15} /> {s().delete}
-      </button>
+      </ActionButton>
     </Show>
   );
   const missing = (): JSX.Element => (
@@ -86,9 +88,9 @@ export function TopicPage(props: { readonly topic: string }): JSX.Element {
         icon={<Layers />}
         title={s().notFound(escapeControls(topic))}
         actions={
-          <button type="button" class="primary" onClick={open("create")}>
+          <ActionButton needs={NEEDS.saveTopic(topic)} class="primary" onClick={open("create")}>
             {s().create}
-          </button>
+          </ActionButton>
         }
       />
     </Card>
