@@ -100,6 +100,8 @@ function describeServerIssue(issue: Problem, monitor: Monitor, session: Session)
     case "member-down":
     case "slave-down":
     case "slave-missing": {
+      // The diagnosis can be newer than the list of brokers, in which the node would still be up, or even the leader.
+      if (node && node.state !== "down") return { title: words.down(name), text: [] };
       const since = node?.downSince ? words.since(f().moment(node.downSince, monitor.now())) : null;
       const leader = set?.master?.nodeId
         ? words.leads(`${set.master.nodeId} (${set.master.address})`, set.term ?? 0)
