@@ -2,6 +2,7 @@
 
 import Play from "lucide-solid/icons/play";
 import { createSignal, type JSX, Show } from "solid-js";
+import { parseMode } from "../../data/demo-nodes.ts";
 import { href } from "../../data/route.ts";
 import { encodeScript } from "../../script/link.ts";
 import { CopyButton } from "../../ui/copy.tsx";
@@ -15,12 +16,18 @@ function withoutOutput(code: string): string {
 
 export function CodeActions(props: { readonly block: Element }): JSX.Element {
   const code = props.block.querySelector("pre")?.textContent ?? "";
+  // A script that names a preset runs only in that deployment.
+  const mode = parseMode(/\bpreset: "([\w-]+)"/.exec(code)?.[1]);
   const [script, setScript] = createSignal<string>();
   if (props.block.hasAttribute("data-runnable")) void encodeScript(`${code}\n`).then(setScript);
   return (
     <>
       <Show when={script()}>
-        <a class="button small" href={href({ place: "editor", script: script() })} data-testid="open-in-editor">
+        <a
+          class="button small"
+          href={href({ place: "editor", script: script(), ...(mode && { mode }) })}
+          data-testid="open-in-editor"
+        >
           <Play size={13} /> {s().openInEditor}
         </a>
       </Show>
