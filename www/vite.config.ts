@@ -4,6 +4,7 @@ import { fileURLToPath } from "node:url";
 import { defineConfig, normalizePath, type Plugin } from "vite";
 import solid from "vite-plugin-solid";
 import { manual } from "./manual-plugin.ts";
+import { scriptTypes } from "./types-plugin.ts";
 
 const at = (path: string): string => normalizePath(fileURLToPath(new URL(path, import.meta.url)));
 
@@ -27,7 +28,7 @@ export default defineConfig(() => {
   return {
     base: "./",
     // Libraries are compiled from JSX too, so their templates also go through the Trusted Types policy.
-    plugins: [solid({ solid: { moduleName: at("src/dom.ts") } }), manual(at("..")), list],
+    plugins: [solid({ solid: { moduleName: at("src/dom.ts") } }), manual(at("..")), scriptTypes(at(".")), list],
     resolve: {
       // The package as it is published, not its sources, which node_modules links to.
       alias: [

@@ -1,16 +1,16 @@
 // The editor beside the demo cluster: a visitor's whole task, the sandbox, and the examples.
 
 import assert from "node:assert/strict";
+import { createHash } from "node:crypto";
 import { once } from "node:events";
-import { readdirSync } from "node:fs";
 import { createServer } from "node:net";
-import { join } from "node:path";
 import { after, test } from "node:test";
 import { assertAccessible, submitDialog } from "./console-support.mjs";
+import { assertExamplesRun, codeBlocks } from "./editor-examples.mjs";
 import { byId, editorOf, encode } from "./editor-support.mjs";
 import { launchEngine } from "./engines/index.mjs";
 import { serveSite } from "./site-support.mjs";
-import { launch, openPage, RELEASE_TIER, root, startServer } from "./support.mjs";
+import { launch, openPage, RELEASE_TIER, startServer, waitFor } from "./support.mjs";
 
 const [site, chromium] = await Promise.all([serveSite(), launch()]);
 after(() => chromium.close().finally(site.close));
@@ -132,6 +132,7 @@ test("on a server's console, a script has no token and no network, and its error
   for (const [script, error] of [
     ["1;\nlet = = 2;", /SyntaxError.*line 2/s],
     ['\n\nimport "left-pad";', /cannot import "left-pad".*line 3/s],
+    ["interface A {\n  a: string;\n}\nconst a: A = null!;\na.a;", /TypeError.*line 5/s],
     ["setTimeout(() => {\n null.x });", /TypeError.*line 2/s],
     [`${connect}await client.admin.topicStats("absent");`, /absent.*line 3/s],
   ]) {
@@ -158,37 +159,11 @@ test("on a server's console, a script has no token and no network, and its error
   }
 });
 
-const EXAMPLES = {
-  send: [/queue \d+: Hello at/],
-  modes: [/synchronous: SEND_OK.*one-way.*offsets \[\d+n, \d+n\].*selector: queue \d/s],
-  order: [1, 2, 3].map((n) => new RegExp(`${n} created.*${n} paid.*${n} shipped`, "s")),
-  worker: [/ann@example.com: attempt 2\s+ann@example.com: sent/, /no address: attempt 3/],
-  delay: [1, 2, 3].map((n) => new RegExp(`received: due after ${n} s`)),
-  transaction: [/rolled back 70/, /paid 60/, /paid 30/],
-  filter: [/fruit: apple/, /fruit: melon/, /expensive: melon/, /expensive: lamp/],
-  failover: [/killed the leader.*\d\d acknowledged\s+0 lost/s],
-  rebalance: [/first has 2 queues/, /third has 2 queues/],
-};
-
 test("every example runs, and the storage lesson can be completed", async (t) => {
-  const files = readdirSync(join(root, "www/src/script/examples"));
-  assert.deepEqual(
-    files,
-    Object.keys(EXAMPLES)
-      .map((name) => `${name}.js`)
-      .sort(),
-  );
-  const { page, faults, close } = await openPage(chromium, `${site.url}#place=editor`);
+  const { page, faults, close } = await openPage(chromium, `${site.url}#place=editor&mode=masters`);
   t.after(close);
   const editor = editorOf(page);
-  for (const [name, patterns] of Object.entries(EXAMPLES)) {
-    await editor.select("example", name);
-    await editor.run();
-    for (const pattern of patterns) await editor.output(pattern);
-    assert.deepEqual(await editor.texts('[data-level="error"]'), [], name);
-  }
-  await editor.expect('[data-kind="queue"]', /Queue-0\s+Consumer-1.*Queue-5\s+Consumer-3/s);
-  await editor.click(byId("stop"));
+  await assertExamplesRun(editor, "masters");
   await assertAccessible(page);
 
   await editor.goTo("place=learn&lesson=storage");
@@ -207,6 +182,111 @@ test("every example runs, and the storage lesson can be completed", async (t) =>
   await editor.power('[data-kind="namesrv"]', "kill");
   await editor.expect(byId("attention"), /NameServer 10.0.2.1:9876 is unreachable/);
 
+  assert.deepEqual(faults, []);
+});
+
+for (const mode of RELEASE_TIER ? ["single", "async", "sync", "raft"] : []) {
+  test(`${mode}: every example runs, and leaves no unintended warning`, async (t) => {
+    const { page, faults, close } = await openPage(chromium, `${site.url}#place=editor&mode=${mode}`);
+    t.after(close);
+    await assertExamplesRun(editorOf(page), mode);
+    assert.deepEqual(faults, []);
+  });
+}
+
+test("the JavaScript guide's complete examples run, or name the import that is missing", async (t) => {
+  const { page, faults, close } = await openPage(chromium, `${site.url}#place=editor&mode=single`);
+  t.after(close);
+  const editor = editorOf(page);
+  const examples = codeBlocks("docs/clients/javascript.md").filter((code) => code.startsWith("import "));
+  const hash = createHash("sha256").update("ann@example.org").digest("hex").slice(0, 32);
+  const outputs = [/hello 0n/, /cannot import "zod"/, new RegExp(`_${hash}\\w* 0n hello`), /\[\] \[\]/];
+  assert.equal(examples.length, outputs.length);
+  for (const [index, example] of examples.entries()) {
+    await editor.run(example);
+    await editor.output(outputs[index]);
+  }
+  assert.deepEqual(faults, []);
+});
+
+test("completion and hover text load on demand, and comments follow the language", async (t) => {
+  const { page, faults, close } = await openPage(chromium, `${site.url}#place=editor&mode=single`, { locale: "zh-CN" });
+  t.after(close);
+  const editor = editorOf(page);
+  assert.match(await editor.code(), /\/\/ 在这里/);
+  const downloads = await page.evaluate(() => performance.getEntriesByType("resource").map(({ name }) => name));
+  assert.doesNotMatch(downloads.join(), /assist|strip-types/);
+
+  await page.locator(".cm-content").getByText("producer", { exact: true }).hover();
+  await page.locator('[data-assist="ready"]').waitFor();
+  await page.locator(".cm-content").getByText("createTopic").hover();
+  await page.locator(".cm-tooltip-hover", { hasText: /createTopic\(topic: string.*Creates a topic/ }).waitFor();
+  await page.locator(".cm-content").press("ControlOrMeta+End");
+  await page.keyboard.type("client.pro");
+  await page.locator(".cm-completionInfo", { hasText: "Sends messages" }).waitFor();
+  await page.getByRole("option", { name: "producer" }).click();
+  await page.keyboard.type("().");
+  await page.getByRole("option", { name: "sendBatch" }).waitFor();
+  assert.match(await editor.code(), /client\.producer\(\)\.$/);
+  await page.keyboard.type("send({ ");
+  await page.keyboard.press("Control+Space");
+  await page.getByRole("option", { name: "deliverAt" }).waitFor();
+  await assertAccessible(page);
+  assert.deepEqual(faults, []);
+});
+
+test("no edit overwrites another draft, an example, or the draft of an earlier release", async (t) => {
+  const url = `${site.url}#place=editor&mode=single`;
+  const { page, context, faults, close } = await openPage(chromium, `${site.url}#place=manual`);
+  t.after(close);
+  await page.evaluate(() => localStorage.setItem("skylark.script", "// mine"));
+  await page.goto(url);
+  const editor = editorOf(page);
+  const shows = (it, pattern) => waitFor(`${pattern}`, async () => pattern.test(await it.code()));
+  await shows(editor, /^\/\/ mine$/);
+
+  await editor.select("example", "order");
+  await shows(editor, /order-steps/);
+  await page.locator(".cm-content").press("ControlOrMeta+z");
+  await editor.type("// my order");
+  await editor.select("example", "order");
+  await shows(editor, /order-steps/);
+  await editor.goTo(`place=editor&script=${encode("// theirs")}`);
+  await shows(editor, /theirs/);
+  await editor.type("// my link");
+  await page.goBack();
+  await shows(editor, /theirs/);
+  await page.goForward();
+  await shows(editor, /my link/);
+
+  const tab = await context.newPage();
+  await tab.goto(url);
+  const other = editorOf(tab);
+  await shows(other, /my link/);
+  await other.type("// second tab");
+  await page.waitForFunction(() => Object.values(localStorage).includes("// second tab"));
+  await editor.type("// first tab");
+  await page.getByText("Another tab has changed this draft").waitFor();
+  await tab.close();
+
+  await page.reload();
+  await shows(editor, /first tab/);
+  const drafts = page.locator('optgroup[label="Your drafts"] option');
+  const ids = await drafts.evaluateAll((all) => all.map(({ value }) => value));
+  const texts = ["// first tab", "// second tab", "// my order", "// mine"];
+  assert.equal(ids.length, texts.length);
+  for (const [index, id] of ids.entries()) {
+    await editor.select("example", id);
+    await shows(editor, new RegExp(`^${texts[index]}$`));
+  }
+
+  await editor.select("example", ids[2]);
+  await page.getByTestId("delete-draft").click();
+  await submitDialog(page);
+  await shows(editor, /order-steps/);
+  assert.equal(await drafts.count(), 3);
+  await page.goBack();
+  await editor.expect(byId("error"), /does not have that draft/);
   assert.deepEqual(faults, []);
 });
 

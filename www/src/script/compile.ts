@@ -13,9 +13,25 @@ export class CompileError extends Error {
   }
 }
 
-export function compile(source: string): CompiledScript {
+class ParseError extends CompileError {}
+
+/** A call such as `f<T>(x)` is valid JavaScript too, but means two comparisons there. */
+const TYPE_ARGUMENTS = /\w<[^;]*?>\s*\(/;
+
+/** Loads TypeScript support only for a script that may need it. */
+export async function compile(source: string): Promise<CompiledScript> {
+  try {
+    if (!TYPE_ARGUMENTS.test(source)) return compileJavaScript(source);
+  } catch (error) {
+    if (!(error instanceof ParseError)) throw error;
+  }
+  const { stripTypes } = await import("./strip-types.ts");
+  return compileJavaScript(parseWith(stripTypes, source));
+}
+
+function compileJavaScript(source: string): CompiledScript {
   const edits: (readonly [start: number, end: number, part: CompiledScript[number]])[] = [];
-  for (const node of descendants(parseModule(source))) {
+  for (const node of descendants(parseWith(parseModule, source))) {
     if (node.type === "AwaitExpression") {
       const { start, end, loc } = node.argument;
       edits.push([start, start, ` ${MARK_LINE}(${loc?.start.line},`], [end, end, ")"]);
@@ -23,7 +39,11 @@ export function compile(source: string): CompiledScript {
       const { start, end, value } = node.source;
       const module = MODULES.find((name) => name === value);
       if (!module)
-        throw new CompileError(`cannot import "${value}"; a script can import ${MODULES.join(", ")}`, source, start);
+        throw new CompileError(
+          `cannot import "${value}"; the editor provides only ${MODULES.join(", ")}`,
+          source,
+          start,
+        );
       edits.push([start, end, { module }]);
     }
   }
@@ -32,11 +52,15 @@ export function compile(source: string): CompiledScript {
   return [...parts, source.slice(edits.at(-1)?.[1])];
 }
 
-function parseModule(source: string): AnyNode {
+const parseModule = (source: string): AnyNode =>
+  parse(source, { ecmaVersion: "latest", sourceType: "module", locations: true, preserveParens: true });
+
+/** Both parsers put the position of a syntax error in `pos`, and repeat it in the message. */
+function parseWith<T>(parser: (source: string) => T, source: string): T {
   try {
-    return parse(source, { ecmaVersion: "latest", sourceType: "module", locations: true, preserveParens: true });
+    return parser(source);
   } catch (error) {
-    throw new CompileError(String(error).replace(/ \(\d+:\d+\)$/, ""), source, (error as { pos?: number }).pos ?? 0);
+    throw new ParseError(String(error).replace(/ \(\d+:\d+\)$/, ""), source, (error as { pos?: number }).pos ?? 0);
   }
 }
 

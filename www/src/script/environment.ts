@@ -1,4 +1,4 @@
-// What a script can use in the sandbox. The build also reads this file, so it imports nothing.
+// The modules and global variables of the sandbox. The build also reads this file, so it imports nothing.
 
 export const MODULES = [
   "skylark-mq",

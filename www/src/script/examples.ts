@@ -1,6 +1,5 @@
 // The editor's examples. Their names appear in URLs, and their sources are in the directory `examples`.
 
-import type { Mode } from "../data/demo-nodes.ts";
 import { defineStrings } from "../i18n/strings.ts";
 
 export const exampleTitles = defineStrings({
@@ -13,7 +12,7 @@ export const exampleTitles = defineStrings({
     transaction: "Transactions",
     filter: "Filters",
     rebalance: "Rebalancing",
-    failover: "Kill the leader, count the losses",
+    failover: "Kill a broker, count the losses",
   },
   zh: {
     send: "发送与消费",
@@ -24,12 +23,15 @@ export const exampleTitles = defineStrings({
     transaction: "事务消息",
     filter: "消息过滤",
     rebalance: "重平衡",
-    failover: "杀掉 Leader，统计丢失",
+    failover: "杀掉 Broker，统计丢失",
   },
 });
 
 export type ExampleName = keyof ReturnType<typeof exampleTitles>;
 export const EXAMPLES = Object.keys(exampleTitles()) as readonly ExampleName[];
 
-/** The other examples run in any mode. */
-export const EXAMPLE_MODES: Readonly<Record<string, Mode>> = { rebalance: "masters", failover: "raft" };
+export const parseExample = (text: string | undefined): ExampleName | undefined =>
+  EXAMPLES.find((name) => name === text);
+
+/** The topic whose queues the map shows while an example runs. */
+export const EXAMPLE_TOPICS: Readonly<Record<string, string>> = { rebalance: "parcels" };

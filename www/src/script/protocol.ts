@@ -29,11 +29,13 @@ export interface OutputLine {
 
 export type FromScript =
   | ({ readonly kind: "output" } & OutputLine)
-  | { readonly kind: "started" | "finished" | "failed" | "throttled" }
+  | { readonly kind: "started" | "finished" | "failed" | "throttled" | "closed" }
   /** Carries the port of a new client. */
   | { readonly kind: "connect" }
   | { readonly kind: "act"; readonly id: number; readonly address: string; readonly action: NodeAction };
 
 export type ToScript =
+  /** Asks the script to close its clients, and to answer "closed". */
+  | { readonly kind: "close" }
   | { readonly kind: "nodes"; readonly nodes: readonly NodeState[] }
   | { readonly kind: "acted"; readonly id: number; readonly error: string };

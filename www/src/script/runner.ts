@@ -10,6 +10,8 @@ import { startSandbox } from "./sandbox/index.ts";
 export const MAX_LINES = 500;
 const RENDER_MS = 50;
 const START_TIMEOUT_MS = 30_000;
+/** The time that a stopped script has to commit its offsets. A script in an endless loop uses all of it. */
+const CLOSE_TIMEOUT_MS = 1_000;
 /** The maximum number of `kill`, `stop` and `start` calls in progress. */
 const MAX_ACTIONS = 16;
 
@@ -32,6 +34,8 @@ const s = defineStrings({
 const [output, setOutput] = createSignal<readonly OutputLine[]>([]);
 const [state, setState] = createSignal<"idle" | "starting" | "running" | "finished">("idle");
 let current = new AbortController();
+/** Resolves when the sandbox of the last script is gone. */
+let removed: Promise<unknown> = Promise.resolve();
 let unrendered: OutputLine[] = [];
 
 export { output, state };
@@ -82,21 +86,32 @@ async function start(
   let port: MessagePort | undefined;
   const post = (message: ToScript): void => port?.postMessage(message);
   const relay = new Relay();
-  signal.addEventListener("abort", () => relay.close());
+  const sandbox = new AbortController();
+  const previous = removed;
+  removed = new Promise((resolve) => sandbox.signal.addEventListener("abort", resolve)).then(() => previous);
+  sandbox.signal.addEventListener("abort", () => relay.close());
+  // Without a last commit, a stopped script's groups would lag, and its next run would repeat messages.
+  signal.addEventListener("abort", () => {
+    post({ kind: "close" });
+    setTimeout(() => sandbox.abort(), port ? CLOSE_TIMEOUT_MS : 0);
+  });
   createRoot((dispose) => {
     signal.addEventListener("abort", dispose);
     createEffect(on(choice, stopScript, { defer: true }));
     createEffect(() => post({ kind: "nodes", nodes: tab.nodes() }));
   });
-  const script = (await import("./compile.ts")).compile(source);
+  const script = await (await import("./compile.ts")).compile(source);
+  await previous;
   const cluster = await tab.cluster();
-  port = await startSandbox({ script, mode: tab.mode(), nodes: tab.nodes() }, signal);
+  port = await startSandbox({ script, mode: tab.mode(), nodes: tab.nodes() }, sandbox.signal);
   post({ kind: "nodes", nodes: tab.nodes() });
   setTimeout(() => state() === "starting" && fail(s().blocked), START_TIMEOUT_MS);
 
   let actions = 0;
   const handle = async ({ data, ports: [client] }: MessageEvent<FromScript>): Promise<void> => {
-    if (data.kind === "output") print(data);
+    if (signal.aborted) {
+      if (data.kind === "closed") sandbox.abort();
+    } else if (data.kind === "output") print(data);
     else if (data.kind === "started") setState("running");
     else if (data.kind === "throttled") print({ level: "status", text: s().throttled });
     else if (data.kind === "failed") stopScript();

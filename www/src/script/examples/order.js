@@ -5,15 +5,18 @@ const topic = "order-steps";
 await client.admin.createTopic(topic);
 
 // All messages with one key go to one queue.
+// zh: Key 相同的消息都进入同一个队列。
 const producer = client.producer({ group: "shop" });
 for (const step of ["created", "paid", "shipped"]) {
   for (const key of ["order-1", "order-2", "order-3"]) {
-    const body = `${key} ${step}`;
-    await producer.send({ topic, body }, { by: key });
+    const message = { topic, body: `${key} ${step}` };
+    const { status } = await producer.send(message, { by: key });
+    if (status !== "SEND_OK") console.warn(status);
   }
 }
 
 // This consumer handles one message per queue at a time.
+// zh: 此消费者在每个队列上一次只处理一条消息。
 const consumer = client.consumer(topic, {
   group: "tracking",
   from: "first",

@@ -5,16 +5,19 @@ const topic = "payments";
 await client.admin.createTopic(topic);
 
 // Consumers see a message only if its work succeeds.
+// zh: 只有本地事务成功，消费者才能看到消息。
 const producer = client.producer({ group: "bank" });
 let balance = 100;
 for (const amount of [60, 70, 30]) {
+  const message = { topic, body: `${amount}` };
   try {
-    await producer.transaction({ topic, body: `${amount}` }, () => {
+    await producer.transaction(message, ({ status }) => {
+      if (status !== "SEND_OK") console.warn(status);
       if (amount > balance) throw new Error("insufficient funds");
       balance -= amount;
     });
   } catch (error) {
-    console.warn(`rolled back ${amount}:`, error);
+    console.log(`did not commit ${amount}: ${error}`);
   }
 }
 

@@ -10,6 +10,8 @@ import type { FromScript, StartMessage, ToScript } from "../protocol.ts";
 
 /** On a slow device, the first requests wait while all nodes compile their code. */
 const TIMEOUT_MS = 10_000;
+/** The time for which Stop waits for the last deliveries, and then again for running handlers. */
+const CLOSE_TIMEOUT_MS = 200;
 
 export type Post = (message: FromScript, ports?: MessagePort[]) => void;
 
@@ -19,6 +21,7 @@ export interface Modules {
 }
 
 export function createModules(start: StartMessage, wasm: WebAssembly.Module, post: Post): Modules {
+  const openClients = new Set<skylark.Client>();
   const openPort = (): MessagePort => {
     const { port1, port2 } = new MessageChannel();
     post({ kind: "connect" }, [port2]);
@@ -26,10 +29,22 @@ export function createModules(start: StartMessage, wasm: WebAssembly.Module, pos
   };
   const connect = async (options?: skylark.ConnectOptions): Promise<skylark.Client> => {
     const port = openPort();
-    const close = (): void => port.postMessage("closed");
-    const connecting = skylark.connect(port, { timeout: TIMEOUT_MS, ...options, wasm });
-    connecting.then((client) => client.closed).then(close, close);
-    return connecting;
+    const client = await skylark.connect(port, { timeout: TIMEOUT_MS, ...options, wasm }).catch((error) => {
+      port.postMessage("closed");
+      throw error;
+    });
+    const release = (): void => {
+      openClients.delete(client);
+      port.postMessage("closed");
+    };
+    openClients.add(client);
+    client.closed.then(release, release);
+    return client;
+  };
+  const closeClients = async (): Promise<void> => {
+    if (openClients.size > 0) await new Promise((resolve) => setTimeout(resolve, CLOSE_TIMEOUT_MS));
+    await Promise.allSettled([...openClients].map((client) => client.close({ timeout: CLOSE_TIMEOUT_MS })));
+    post({ kind: "closed" });
   };
   const openCommands: typeof admin.openCommands = async (_, options) =>
     admin.openCommands(openPort(), {
@@ -43,15 +58,18 @@ export function createModules(start: StartMessage, wasm: WebAssembly.Module, pos
       post({ kind: "act", id: waiters.length, address, action });
       waiters.push((error) => (error ? reject(new Error(error)) : resolve()));
     });
-  const nodes = start.nodes.map((state) => ({
-    ...state,
-    kill(): void {
-      this.running = false;
-      void act(state, "kill");
-    },
-    stop: (): Promise<void> => act(state, "stop"),
-    start: (): Promise<void> => act(state, "start"),
-  }));
+  const nodes = start.nodes.map((state) => {
+    const node = {
+      ...state,
+      kill(): void {
+        node.running = false;
+        void act(state, "kill");
+      },
+      stop: (): Promise<void> => act(state, "stop"),
+      start: (): Promise<void> => act(state, "start"),
+    };
+    return node;
+  });
 
   const listeners: ((event: object) => void)[] = [];
   const startTabCluster = async ({
@@ -69,12 +87,15 @@ export function createModules(start: StartMessage, wasm: WebAssembly.Module, pos
     if (on) listeners.push(on);
     const clients: Promise<skylark.Client>[] = [];
     const brokers = nodes.filter(({ role }) => role !== "namesrv");
-    return {
-      ...(preset === "single" ? nodes[0] : { brokers, nameServers: nodes.filter(({ role }) => role === "namesrv") }),
+    const cluster = {
+      brokers,
+      nameServers: nodes.filter(({ role }) => role === "namesrv"),
       connect: (options?: skylark.ConnectOptions) => clients[clients.push(connect(options)) - 1],
       port: openPort,
       close: async (): Promise<void> => void (await Promise.allSettled(clients.map(async (it) => (await it).close()))),
     };
+    // A single broker's cluster also has `kill`, `start` and `running`, which the prototype keeps up to date.
+    return preset === "single" ? Object.setPrototypeOf(cluster, nodes[0] ?? null) : cluster;
   };
 
   return {
@@ -86,6 +107,7 @@ export function createModules(start: StartMessage, wasm: WebAssembly.Module, pos
       "skylark-mq/history": history,
     },
     onMessage(message) {
+      if (message.kind === "close") return void closeClients();
       if (message.kind === "acted") return waiters[message.id]?.(message.error);
       for (const [index, broker] of nodes.entries()) {
         const state = message.nodes[index];

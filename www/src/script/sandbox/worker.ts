@@ -1,6 +1,7 @@
 // Runs a script in the sandbox's worker, and reports its output and its errors to the page.
 
-import { MARK_LINE, MAX_LINE_LENGTH, type OutputLine, type StartMessage } from "../protocol.ts";
+import { MARK_LINE, MAX_LINE_LENGTH, type OutputLine, type StartMessage, type ToScript } from "../protocol.ts";
+import { installDigest } from "./crypto.ts";
 import { inspect } from "./inspect.ts";
 import { createModules, type Post } from "./modules.ts";
 
@@ -28,10 +29,23 @@ function createPrinter(post: Post): (line: OutputLine) => void {
   };
 }
 
+/** Returns a function that cancels every later `setInterval`. A client can close without its own intervals. */
+function trackIntervals(): () => void {
+  const [ids, start] = [[] as number[], self.setInterval.bind(self)];
+  const setInterval = (...args: Parameters<typeof start>): number | undefined => ids[ids.push(start(...args)) - 1];
+  Object.assign(globalThis, { setInterval });
+  return () => ids.forEach(clearInterval);
+}
+
 async function run(start: StartMessage, page: MessagePort): Promise<void> {
   const post = page.postMessage.bind(page) as Post;
   const modules = createModules(start, await WebAssembly.compile(start.wasm), post);
-  page.onmessage = ({ data }) => modules.onMessage(data);
+  const clearIntervals = trackIntervals();
+  page.onmessage = ({ data }: MessageEvent<ToScript>) => {
+    // A script that sends periodically must stop first, or its consumers would leave its last message unread.
+    if (data.kind === "close") clearIntervals();
+    modules.onMessage(data);
+  };
   const parts = start.script.map((part) => {
     if (typeof part === "string") return part;
     return `"${toUrl(`export const { ${Object.keys(modules.byName[part.module])} } = __modules["${part.module}"];`)}"`;
@@ -51,6 +65,7 @@ async function run(start: StartMessage, page: MessagePort): Promise<void> {
   Object.assign(globalThis, { __modules: modules.byName, [MARK_LINE]: markLine, postMessage: undefined });
   // The manual's examples read their address from the environment.
   Object.assign(globalThis, { process: { env: {} } });
+  installDigest();
 
   const print = createPrinter(post);
   for (const [name, level] of Object.entries(LEVELS)) {

@@ -3,13 +3,13 @@
 import Link from "lucide-solid/icons/link";
 import Play from "lucide-solid/icons/play";
 import Square from "lucide-solid/icons/square";
-import { createEffect, createSignal, For, type JSX, lazy, on, Show, Suspense } from "solid-js";
+import { createEffect, createMemo, createSignal, For, type JSX, lazy, on, Show, Suspense } from "solid-js";
 import { useCluster } from "../../data/context.ts";
 import { modeRoute } from "../../data/demo-nodes.ts";
-import { href, navigate, route, updateRoute } from "../../data/route.ts";
-import { EXAMPLE_MODES, EXAMPLES, exampleTitles } from "../../script/examples.ts";
+import { href, route, updateRoute } from "../../data/route.ts";
+import { EXAMPLE_TOPICS } from "../../script/examples.ts";
 import { encodeScript } from "../../script/link.ts";
-import { clearScript, MAX_LINES, output, runScript, state, stopScript } from "../../script/runner.ts";
+import { MAX_LINES, output, runScript, state, stopScript } from "../../script/runner.ts";
 import { CodeBlock } from "../../ui/copy.tsx";
 import { Dialog } from "../../ui/dialog.tsx";
 import { ErrorNotice, Loading, Notice, UserText } from "../../ui/display.tsx";
@@ -17,14 +17,15 @@ import { createTitle } from "../../ui/page.tsx";
 import { ConnectionGate } from "../connection/gate.tsx";
 import { MapPanel } from "../map/index.tsx";
 import { createSnapshot } from "../map/snapshot.ts";
-import { createSource, draft, type Source } from "./source.ts";
+import { ScriptPicker } from "./picker.tsx";
+import { createSource } from "./source.ts";
 import { s } from "./strings.ts";
 import "./editor.css";
 
 const CodeEditor = lazy(() => import("./code-editor.tsx"));
 
 export default function EditorView(): JSX.Element {
-  const { session } = useCluster();
+  const { session, monitor } = useCluster();
   const [source, live] = [createSource(), createSnapshot()];
   const [shown, setShown] = createSignal<{ readonly line: number }>();
   const run = (): void => {
@@ -32,21 +33,21 @@ export default function EditorView(): JSX.Element {
     if (!source.text().includes(route().topic ?? "")) updateRoute({ topic: undefined, group: undefined });
     void runScript(source.text(), session);
   };
+  // The map would report a topic as missing until the example has created it.
+  const exampleTopic = createMemo(() => {
+    const topic = state() === "idle" ? undefined : EXAMPLE_TOPICS[source.origin()];
+    return monitor.topics().some(({ name }) => name === topic) ? topic : undefined;
+  });
+  createEffect(on(exampleTopic, (topic) => topic && updateRoute({ topic, group: undefined })));
   createTitle(() => [s().title]);
   return (
     <>
       <h1 class="sr-only">{s().title}</h1>
-      <Show when={source.origin() === "shared"}>
-        <Show
-          when={source.linkError()}
-          fallback={
-            <Notice tone="info" testid="shared">
-              {s().untrusted}
-            </Notice>
-          }
-        >
-          {(reason) => <ErrorNotice error={s().linkErrors[reason()]} />}
-        </Show>
+      <Show when={source.error()}>{(reason) => <ErrorNotice error={s().errors[reason()]} />}</Show>
+      <Show when={source.origin() === "shared" && !source.error()}>
+        <Notice tone="info" testid="shared">
+          {s().untrusted}
+        </Notice>
       </Show>
       <div class="editor">
         <section class="card editor-pane" aria-label={s().script}>
@@ -77,26 +78,6 @@ export default function EditorView(): JSX.Element {
   );
 }
 
-function ScriptPicker(props: { readonly source: Source }): JSX.Element {
-  const choose = (name: string): void => {
-    const mode = EXAMPLE_MODES[name];
-    clearScript();
-    navigate({ place: "editor", example: name === "draft" ? undefined : name, ...(mode && modeRoute(mode)) });
-  };
-  const option = (name: string, label: string): JSX.Element => (
-    <option value={name} selected={name === props.source.origin()}>
-      {label}
-    </option>
-  );
-  return (
-    <select aria-label={s().examples} data-testid="example" onChange={(event) => choose(event.currentTarget.value)}>
-      <Show when={props.source.origin() === "shared"}>{option("shared", s().origins.shared)}</Show>
-      <Show when={draft() !== null}>{option("draft", s().origins.draft)}</Show>
-      <optgroup label={s().examples}>{EXAMPLES.map((name) => option(name, exampleTitles()[name]))}</optgroup>
-    </select>
-  );
-}
-
 function ShareButton(props: { readonly script: string }): JSX.Element {
   const { tab } = useCluster().session;
   /** Empty if the script is too large. */
@@ -112,7 +93,7 @@ function ShareButton(props: { readonly script: string }): JSX.Element {
       <Show when={link() !== null}>
         <Dialog title={s().share} onClose={() => setLink(null)}>
           <div class="dialog-body editor-link">
-            <Show when={link()} fallback={<ErrorNotice error={s().linkErrors.oversized} />}>
+            <Show when={link()} fallback={<ErrorNotice error={s().errors.oversized} />}>
               <p>{s().shareText}</p>
               <CodeBlock text={link() ?? ""} testid="link" />
             </Show>

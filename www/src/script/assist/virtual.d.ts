@@ -1,0 +1,4 @@
+declare module "virtual:script-types" {
+  const table: import("./table.ts").TypeTable;
+  export default table;
+}
