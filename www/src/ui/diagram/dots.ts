@@ -30,9 +30,7 @@ export function pulse(links: () => readonly Link[], launch: Launch): void {
     if (reducedMotion.matches) return;
     for (const { from, to, kind, rate } of links()) {
       const count = rate ? Math.min(DOTS_PER_PULSE, 1 + 2 * Math.log10(Math.max(1, rate))) : 0;
-      // A message reaches its broker before it moves on.
-      const first = kind === "send" ? 0 : 1;
-      for (let dot = 0; dot < Math.floor(count); dot++) launch(from, to, kind, (first + dot) * TRAVEL_MS);
+      for (let dot = 0; dot < Math.floor(count); dot++) launch(from, to, kind, dot * TRAVEL_MS);
     }
   }, DOTS_PER_PULSE * TRAVEL_MS);
   onCleanup(() => clearInterval(timer));

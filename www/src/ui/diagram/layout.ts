@@ -45,7 +45,7 @@ const BROKER = { minWidth: 160, maxWidth: 208 };
 const QUEUE = { width: 68, height: 32, gap: 4 };
 /** The offset of every second replica in a stack, which lets a link pass it. */
 const STAGGER = 28;
-/** The distance between two rows of a compact cluster, which has room for a link above and below each row. */
+/** The distance between two rows of a compact cluster, which leaves space for a link above and below each row. */
 export const LANES = 14;
 /** The space for a link's label beside a broker. */
 export const LABEL_SPACE = 60;

@@ -1,5 +1,5 @@
-// What a diagram shows. The simulator, the demo cluster, a server and the static pictures all describe themselves with
-// this model. It has no positions, and its text is already in the page's language.
+// The model of a diagram. The simulator, the demo cluster, a server and the static pictures all use it. It has no
+// positions, and its text is already in the page's language.
 
 export type Health = "up" | "faulty" | "down";
 

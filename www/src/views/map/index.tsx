@@ -112,7 +112,8 @@ export function MapPanel(props: { readonly live: LiveSnapshot }): JSX.Element {
         )}
       </Show>
       <PartialNotice result={monitor.partial()} />
-      <ErrorNotice error={error()} />
+      {/* A broker that is down makes several requests fail with the same message. */}
+      <ErrorNotice error={error() === monitor.groupsError() ? "" : error()} />
       <Attention />
     </>
   );
