@@ -19,7 +19,7 @@ pub struct Operator(pub String, pub &'static str);
 
 impl Operator {
     pub fn try_run(&self, line: &str) -> Outcome {
-        run(&self.0, &format!("{line} {}", self.1))
+        run(&self.0, format!("{line} {}", self.1).trim_end())
     }
 
     pub fn run(&self, line: &str) -> Outcome {
