@@ -77,8 +77,19 @@ pub fn diagnose(survey: &Survey) -> Diagnosis {
     }
     problems.extend(survey.missing_catalogs.iter().cloned());
     problems.sort_by_key(|problem| std::cmp::Reverse((problem.health, problem.is_warning)));
-    let notes = problems.extract_if(.., |problem| problem.health == Health::Healthy).collect();
+    let mut notes: Vec<_> = problems.extract_if(.., |problem| problem.health == Health::Healthy).collect();
+    rank_by_count(&mut notes);
     Diagnosis { health: problems.first().map_or(Health::Healthy, |worst| worst.health), raft_groups, problems, notes }
+}
+
+/// Puts the largest counts of each kind first, because a report shows only the first few. Each kind keeps its places.
+fn rank_by_count(notes: &mut [Problem]) {
+    for kind in ["group-lagging", "dead-letters"] {
+        let places: Vec<usize> = (0..notes.len()).filter(|at| notes[*at].kind == kind).collect();
+        let mut ranked: Vec<Problem> = places.iter().map(|at| notes[*at].clone()).collect();
+        ranked.sort_by_key(|note| std::cmp::Reverse(note.facts.get("count").and_then(serde_json::Value::as_u64)));
+        places.into_iter().zip(ranked).for_each(|(at, note)| notes[at] = note);
+    }
 }
 
 /// Joins the first three items, and counts the rest.

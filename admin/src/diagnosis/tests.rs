@@ -6,6 +6,7 @@ use skylark_core::wire::body::bridge::{BridgeState, BridgeStatus, BridgedTopic};
 use super::probe::Failure;
 use super::survey::{Broker, Details, Namesrv, ReplicaSet, Survey};
 use super::{Health, diagnose};
+use super::{Problem, rank_by_count};
 
 /// Returns a responding broker. Each `key=value` word of `values` is both a setting and a runtime statistic.
 fn broker(id: i64, values: &str, replication: serde_json::Value) -> Broker {
@@ -188,4 +189,12 @@ fn follower_that_is_cut_off_or_far_behind_does_not_count_toward_tolerated_failur
         let group = super::replication::RaftGroup::from_set(&survey.sets[0]).expect("a Raft group");
         assert_eq!((diagnose(&survey).health, group.tolerated_failures), expected, "{reason:?}");
     }
+}
+
+#[test]
+fn notes_list_the_largest_lag_first() {
+    let note = |(kind, count): (&'static str, u64)| Problem::degraded(kind, "", String::new(), "").with("count", count);
+    let mut notes = [("group-lagging", 3), ("other", 1), ("group-lagging", 137), ("group-lagging", 143)].map(note);
+    rank_by_count(&mut notes);
+    assert_eq!(notes.map(|note| note.facts["count"].clone()), [143, 1, 137, 3]);
 }
