@@ -162,7 +162,7 @@ impl Client {
         if entry.write.is_empty() && (route.is_headless() || !entry.keys.is_empty()) {
             // Retry the sends, because a new master may be elected soon, as in a Raft group.
             let message =
-                format!("no master broker is available for topic '{topic}'; start a master, or promote a slave");
+                format!("no master broker is available for topic '{topic}'; start it, or a majority of its Raft group");
             for id in waiting {
                 self.on_send_failed(now, id, ClientError::new(ErrorKind::NoBroker, message.clone()), false);
             }
