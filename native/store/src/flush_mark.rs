@@ -1,7 +1,7 @@
-//! The file `skylark/flushed`, in which a Raft node records how far its log is flushed (DEL-6).
+//! The file `skylark/flushed`, in which a broker records how far its log is flushed (DEL-6, STO-3).
 //!
-//! The log alone cannot distinguish a lost tail from a write that a power failure interrupted. The store therefore
-//! updates this file after each flush, before the node acknowledges the data. It flushes the file only once per segment,
+//! The log alone cannot distinguish a lost or corrupt tail from a write that a power failure interrupted. The store therefore
+//! updates this file after each flush, before the broker acknowledges the data. It flushes the file only once per segment,
 //! so a power failure can leave an earlier position in the same segment.
 //!
 //! Invariant: no crash leaves a mark beyond the end of the log.
@@ -45,13 +45,23 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Returns the recorded position, if there is a valid one.
+pub fn read<F: FileSystem>(files: &F, dir: &Path) -> io::Result<Option<LogPos>> {
+    Ok(ignore_not_found(fs::read(files, &dir.join(NAME)))?.and_then(|bytes| trailer::decode(&bytes, POSITION)))
+}
+
 impl<F: FileSystem> FlushMark<F> {
-    /// Opens the mark of a log that recovery has flushed, and reports in `recovered` if the log ends before the mark.
-    /// Returns `None` if the disk is too full to create the file.
-    pub fn open(files: &F, dir: &Path, recovered: &mut RecoveredStore) -> io::Result<Option<Self>> {
+    /// Opens the mark of a log that recovery has flushed, and reports in `recovered` if a Raft node's log ends before the
+    /// `saved` mark. Returns `None` if the disk is too full to create the file.
+    pub fn open(
+        files: &F,
+        dir: &Path,
+        saved: Option<LogPos>,
+        recovered: &mut RecoveredStore,
+    ) -> io::Result<Option<Self>> {
         let (path, parent, end) = (dir.join(NAME), dir.join("skylark"), recovered.end);
-        let saved = ignore_not_found(fs::read(files, &path))?.and_then(|bytes| trailer::decode(&bytes, POSITION));
-        recovered.report.has_lost_tail |= saved > Some(end);
+        let lost_end = saved.filter(|saved| recovered.checkpoint.raft && *saved > end);
+        recovered.report.has_lost_tail |= lost_end.is_some();
         let file = match files.create_dir(&parent).and_then(|()| files.open(&path, true)) {
             Err(error) if is_disk_full(&error) => return Ok(None),
             result => result?,
@@ -63,7 +73,7 @@ impl<F: FileSystem> FlushMark<F> {
         let writes = Mutex::new(Writes { contiguous_end: end, later: BTreeMap::new() });
         let mark = Self { file, segment: recovered.segment, writes, recorded: Mutex::new(end) };
         // The evidence of a loss stays until the node changes its log, by which time it has saved the fact.
-        mark.write(saved.unwrap_or_default().max(end), true)?;
+        mark.write(lost_end.unwrap_or(end), true)?;
         Ok(Some(mark))
     }
 

@@ -8,7 +8,7 @@
 //! index/<17 digits>                             key index; full length, sparse, rebuilt if missing
 //! kept/<part ID>                                the records that have outlived their segments
 //! skylark/disk-limit                            the broker's disk usage limit, for exports and imports
-//! skylark/flushed                               how far a Raft node has flushed its log
+//! skylark/flushed                               how far the log is flushed
 //! skylark/index                                 how far the key index is valid
 //! skylark/light/<20 digits>                     the light index; rebuilt if missing
 //! skylark/reserve                               space that the store frees when the disk is full
@@ -141,7 +141,7 @@ pub struct FileStore<F: FileSystem>(Arc<Shared<F>>);
 #[derive(Debug)]
 struct Shared<F: FileSystem> {
     log: segments::Segments<F>,
-    /// Only a Raft node has a flush mark.
+    /// An offline tool does not update the flush mark.
     mark: Option<FlushMark<F>>,
     units: Mutex<consume_queue::ConsumeQueueFiles<F>>,
     index: Mutex<index::KeyIndex<F>>,
@@ -201,11 +201,16 @@ pub fn open<F: FileSystem>(
         light: extent,
         clean: store_dir.clean,
     };
+    let mark_path = dir.join(flush_mark::NAME);
+    let flushed = flush_mark::read(files, dir).map_err(io_error("read", &mark_path))?;
+    let is_raft = options.raft.unwrap_or(store_dir.has_raft_state);
     let mut recovery = Recovery::new(inventory)
         .map_err(|UnsupportedVersion(version)| dir::unsupported_version(dir, version))?
         .with_levels(options.delay_levels.clone())
         .with_seed(RandomState::new().hash_one(0))
-        .with_raft(options.raft.unwrap_or(store_dir.has_raft_state));
+        // A Raft node truncates its log instead, and fetches the rest from its leader.
+        .with_flush_mark(flushed.filter(|_| !is_raft).unwrap_or_default())
+        .with_raft(is_raft);
     let mut buffer = Vec::new();
     loop {
         match recovery.step() {
@@ -230,8 +235,8 @@ pub fn open<F: FileSystem>(
     light.flush().map_err(io_error("flush the light index in", &light_dir))?;
     persist_recovery(files, dir, &mut log, &mut units, &mut recovered, (checkpoint, index_flushed_at))?;
     recovered.report.has_lost_tail = is_short;
-    let mark = if is_raft_node { FlushMark::open(files, dir, &mut recovered) } else { Ok(None) };
-    let mark = mark.map_err(io_error("update", &dir.join(flush_mark::NAME)))?;
+    let mark = options.raft.map_or(Ok(None), |_| FlushMark::open(files, dir, flushed, &mut recovered));
+    let mark = mark.map_err(io_error("update", &mark_path))?;
     KeptFiles(files, dir).restore(&mut recovered).map_err(io_error("read the kept messages in", dir))?;
     let corrupt = recovered.report.corrupt.iter().map(|d| d.at.0..d.at.0 + d.len).collect();
     log.on_recovered(recovered.end, recovered.report.scanned_from, corrupt);

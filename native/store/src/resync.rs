@@ -73,7 +73,7 @@ fn apply_locked<F: FileSystem>(files: &F, dir: &Path, resync: Resync) -> io::Res
             quarantine = Some(create_quarantine_dir(files, dir)?);
         }
     }
-    // The mark must not outlive the data, or a Raft node would conclude that its disk has lost that data.
+    // The mark must not outlive the data, or recovery would conclude that the disk has lost that data.
     if fs::list(files, &dir.join("skylark"))?.iter().any(|entry| Path::new(flush_mark::NAME).ends_with(&entry.name)) {
         files.remove(&dir.join(flush_mark::NAME))?;
         files.sync_dir(&dir.join("skylark"))?;

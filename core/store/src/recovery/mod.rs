@@ -10,7 +10,7 @@
 //!
 //! Recovery classifies an invalid record by whether it had been flushed (STO-3). The checkpoint records how far the log
 //! was flushed, and so does the flush trailer, a marker that follows a write. Recovery takes the highest such position
-//! from the checkpoint and from the trailers after the record.
+//! from the checkpoint, from the trailers after the record, and from the backend's flush mark.
 //! - A record above that position is a torn tail (an incomplete write). The log ends before it.
 //! - A record below that position is corrupt. Recovery reports the range, resumes at the next valid record, and drops
 //!   no later data.
@@ -283,6 +283,8 @@ pub struct Recovery {
     /// flushed. `None` until the search has run. It starts at the first invalid record after the checkpoint's flushed
     /// position.
     tail: Option<TailScan>,
+    /// See [`Self::with_flush_mark`].
+    flush_mark: LogPos,
     last_stored: i64,
     last: Option<LogPos>,
     levels: DelayLevels,
@@ -320,6 +322,7 @@ impl Recovery {
             disk_full: false,
             rebuild: false,
             tail: None,
+            flush_mark: LogPos(0),
             last_stored: checkpoint.map_or(0, |c| c.log_time_ms),
             last: None,
             report: RecoveryReport { clean: inventory.clean, corrupt, ..RecoveryReport::default() },
@@ -358,6 +361,12 @@ impl Recovery {
     #[must_use]
     pub fn with_raft(self, raft: bool) -> Self {
         Self { raft, ..self }
+    }
+
+    /// Sets the position that the backend recorded after its last flush. Unlike a trailer, it covers the last batch.
+    #[must_use]
+    pub fn with_flush_mark(self, flush_mark: LogPos) -> Self {
+        Self { flush_mark, ..self }
     }
 
     /// Sets the start of the deduplication window, if the backend has saved it. The checkpoint's `dedup_bytes` must

@@ -46,8 +46,10 @@ impl Recovery {
         if planted(Bug::TornTailIsDamage) {
             return self.inventory.log.end;
         }
-        let from_trailer = self.tail.map_or(LogPos(0), |tail| tail.flushed);
-        self.checkpoint.map_or(from_trailer, |c| c.flushed.max(from_trailer))
+        // A program that ignores the mark may have shortened the log, so the mark counts only if there is data to lose.
+        let mark = if self.has_garbage_after(LogPos(0)) { self.flush_mark } else { LogPos(0) };
+        let recorded = self.tail.map_or(LogPos(0), |tail| tail.flushed).max(mark);
+        self.checkpoint.map_or(recorded, |c| c.flushed.max(recorded))
     }
 
     pub(super) fn segment_rest(&self) -> u64 {

@@ -420,6 +420,30 @@ fn java_checkpoint_forces_a_rebuild() {
 }
 
 #[test]
+fn flushed_record_that_no_trailer_covers_is_corrupt_and_not_torn() {
+    for is_flushed in [true, false] {
+        let dir = TempDir::new();
+        let standalone = Options { raft: Some(false), ..options(SIZE) };
+        let store = open(Faulty::default(), &dir.0, standalone.clone(), |_| {}).expect("the store opens");
+        let at = append(&store, 0..5, 100);
+        if is_flushed {
+            stored(store.backend.execute(StoreRequest::Flush)).expect("flushed");
+        }
+        drop(store);
+        let path = dir.0.join("commitlog").join(segments::segment_name(0));
+        let mut bytes = fs::read(&path).expect("read");
+        bytes[at[2].0 as usize - 60] ^= 0x10;
+        fs::write(&path, bytes).expect("write");
+        let report = open(Faulty::default(), &dir.0, standalone, |_| {}).expect("the store opens").recovered.report;
+        let corrupt = Vec::from_iter(is_flushed.then_some(CorruptRange { at: at[1], len: at[2].0 - at[1].0 }));
+        assert_eq!(
+            (report.messages, report.corrupt, report.torn),
+            (if is_flushed { 4 } else { 1 }, corrupt, !is_flushed)
+        );
+    }
+}
+
+#[test]
 fn trailer_never_overwrites_a_later_batch() {
     // This test covers guarantee STO-3.
     let dir = TempDir::new();

@@ -1,7 +1,5 @@
 //! Executes the steps of a plan: starts the workload's actions and injects the faults.
 
-use skylark_store::trailer::TRAILER_LEN;
-
 use super::lost_tail::TailLoss;
 use super::{Event, World};
 use crate::disk::Faults;
@@ -100,10 +98,7 @@ impl World {
             StepKind::Rot => {
                 self.kill(node, false, down);
                 let (segment, random) = (self.plan.cluster.segment << 10, self.nodes[node].random.next());
-                // The kill can precede the checkpoint that takes the place of a trailer at the end of a segment.
-                let last = crate::node::log_segments(&self.nodes[node].disk).pop_last();
-                let has_trailer = last.is_some_and(|(_, records)| (records.len() + TRAILER_LEN) as u64 <= segment);
-                if let Some(at) = self.oracle.pick_corruption_offset(node, random).filter(|_| has_trailer) {
+                if let Some(at) = self.oracle.pick_corruption_offset(node, random) {
                     let path = format!("{STORE}/commitlog/{:020}", at - at % segment);
                     if self.nodes[node].disk.corrupt(&path, at % segment, |byte| byte ^ 0x10) {
                         self.oracle.on_corrupted(node, at);
