@@ -103,3 +103,24 @@ fn deleting_the_initial_user_warns_that_it_returns() {
     assert_eq!(admin("user delete root --dry-run").stderr, "");
     assert!(admin("user delete admin --yes").stderr.contains("admin is the initAuthenticationUser of broker-0"));
 }
+
+#[test]
+fn empty_namesrv_refuses_the_initial_password_after_a_change() {
+    let mut cluster = Cluster::builder().masters(1).shared_settings(USERS).start();
+    let namesrv = cluster.namesrv.namesrv.clone();
+    wait_for_status(&namesrv, ADMIN, 0, &[]);
+    run_ok(&namesrv, &format!("catalog create {ADMIN}"));
+    run_ok(&namesrv, &format!("user update admin --password changed {ADMIN}"));
+    cluster.stop(0);
+    std::fs::remove_dir_all(cluster.dir.join("namesrv")).expect("remove the NameServer's data");
+    cluster.kill_and_restart_namesrv();
+    let intrude = format!("admin createUser -b {namesrv} -u intruder -p secret -t Super {ADMIN}");
+    let refusal = run(&namesrv, &intrude).stderr;
+    assert!(refusal.contains("can only list brokers"), "{refusal}");
+    // A first start looks the same, and its script may wait for the NameServer.
+    run_ok(&namesrv, &format!("admin clusterList {ADMIN}"));
+
+    cluster.start(0);
+    wait_for_status(&namesrv, "--access-key admin --secret-key changed", 0, &[]);
+    assert!(run(&namesrv, &intrude).stderr.contains("check signature failed"));
+}

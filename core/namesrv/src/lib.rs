@@ -99,10 +99,14 @@ pub struct NameServer {
 }
 
 fn initial_access(config: &NamesrvConfig, users: Users) -> Arc<AccessControl> {
-    let mut access = Arc::new(AccessControl::new(config.auth.clone(), "", users));
+    let auth = config.auth.clone();
     // Users travel only between servers with inner credentials.
-    AccessControl::set_awaits_users(&mut access, HAS_CATALOG && config.auth.inner.is_some());
-    access
+    let awaits_users = HAS_CATALOG && auth.inner.is_some();
+    Arc::new(if awaits_users {
+        AccessControl::awaiting_users(auth, users)
+    } else {
+        AccessControl::new(auth, "", users)
+    })
 }
 
 impl NameServer {
@@ -200,6 +204,9 @@ impl NameServer {
         self.update_homes(broker);
         // A broker sends its catalog before it registers.
         self.stop_awaiting_users();
+        if AccessControl::confirm_initial_user(&mut self.access) {
+            self.publish_access();
+        }
         let identity = self.update_departed(now, broker, displaced.as_deref());
         let expiry_ms = broker.heartbeat_timeout_ms.and_then(|ms| u64::try_from(ms).ok()).filter(|ms| *ms > 0);
         let live = LiveBroker { conn, last_seen_at: now.mono, expiry_ms: expiry_ms.unwrap_or(EXPIRY_MS), identity };

@@ -88,6 +88,8 @@ pub struct AccessControl {
     users: Users,
     /// Whether a missing user may still arrive with the catalog.
     awaits_users: bool,
+    /// Whether the initial user exists only because of the settings, so that the catalog may have another password for it.
+    is_initial_user_unconfirmed: bool,
 }
 
 impl AccessControl {
@@ -100,13 +102,46 @@ impl AccessControl {
 
     /// Creates the access control state with exactly these users.
     pub fn with_users(config: AuthConfig, cluster: &str, users: Users) -> Self {
-        Self { config, cluster: cluster.into(), users, awaits_users: false }
+        Self { config, cluster: cluster.into(), users, awaits_users: false, is_initial_user_unconfirmed: false }
     }
 
     pub fn add_initial_user(&mut self, is_deleted: &dyn Fn(&str) -> bool) {
         if let Some(user) = self.config.initial_user.as_ref().filter(|user| !is_deleted(&user.access_key)) {
             self.users.ensure_super(user);
         }
+    }
+
+    /// Creates the state of a NameServer that gets its users from the brokers. If `users` lacks the initial user, that user
+    /// can only look for brokers until [`Self::confirm_initial_user`], because its password may have been changed (SEC-5).
+    pub fn awaiting_users(config: AuthConfig, users: Users) -> Self {
+        let is_unconfirmed = |user: &Credentials| {
+            let is_inner = config.inner.as_ref().is_some_and(|inner| inner.access_key == user.access_key);
+            !is_inner && users.find(&user.access_key).is_none()
+        };
+        let is_initial_user_unconfirmed = config.initial_user.as_ref().is_some_and(is_unconfirmed);
+        Self { awaits_users: true, is_initial_user_unconfirmed, ..Self::new(config, "", users) }
+    }
+
+    /// Records that a broker has brought the cluster's users, and returns whether that is a change.
+    pub fn confirm_initial_user(access: &mut Arc<Self>) -> bool {
+        access.is_initial_user_unconfirmed && core::mem::take(&mut Arc::make_mut(access).is_initial_user_unconfirmed)
+    }
+
+    /// Refuses the unconfirmed initial user. Without brokers, the permitted requests reveal nothing.
+    fn check_confirmed(&self, principal: &Principal, code: i32) -> Result<(), Refusal> {
+        let (Principal::User(name), Some(initial)) = (principal, &self.config.initial_user) else { return Ok(()) };
+        let is_lookup = matches!(
+            code,
+            request::GET_BROKER_CLUSTER_INFO
+                | request::GET_ROUTEINFO_BY_TOPIC
+                | request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER
+                | request::GET_DEPARTED_BROKERS
+        );
+        if **name != initial.access_key || is_lookup || self.config.authn_exempt.contains(&code) {
+            return Ok(());
+        }
+        let remark = format!("User:{name} can only list brokers yet; start one, or sign with the inner credentials");
+        Err(Refusal::new(Code::SYSTEM_BUSY, format!("{remark}. {AWAITS_USERS}")))
     }
 
     /// Sets whether a missing user may still arrive with the catalog, and returns whether that is a change.
@@ -282,6 +317,9 @@ impl AccessControl {
         request: &Request<'_>,
         on_granted: &OnGranted<'_>,
     ) -> Result<(), Refusal> {
+        if self.is_initial_user_unconfirmed {
+            self.check_confirmed(principal, request.code())?;
+        }
         let restricted = self.restricted_caller(principal, peer_ip);
         if matches!(restricted, Ok(None)) {
             return Ok(());
