@@ -169,3 +169,47 @@ fn lite_topics_continue_after_a_raft_failover() {
     });
     assert_eq!(refused.code, SERVICE_NOT_AVAILABLE, "{}", refused.remark);
 }
+
+/// Apache's producers send to every broker that has the parent.
+#[test]
+fn lite_messages_reach_their_home_through_any_broker() {
+    let mut cluster = Cluster::builder().masters(2).start();
+    let namesrv = cluster.namesrv.namesrv.clone();
+    crate::cli_status::wait_for_status(&namesrv, "--expect broker-0,broker-1", 0, &[]);
+    crate::cli_status::run_ok(&namesrv, "topic create inbox --queues 2 --broker broker-0");
+    crate::cli_status::run_ok(&namesrv, "topic create inbox --queues 8 --broker broker-1");
+    let (mut home, mut other) = (cluster.node(0).connect(), cluster.node(1).connect());
+    send_round(&mut other, 0);
+    send_round(&mut home, 1);
+    send_round(&mut other, 2);
+    assert_inboxes(&mut home, 3);
+
+    let lite = "__LITE_TOPIC\u{1}u0\u{2}";
+    let respond = |conn: &mut Connection| conn.read_response().expect("a response");
+    other.start_send_batch("inbox", 7, &Connection::batch_entry(b"batch", lite)).expect("send");
+    assert_eq!(respond(&mut other).code, 0);
+    let half = format!("{lite}UNIQ_KEY\u{1}id\u{2}TRAN_MSG\u{1}true\u{2}PGROUP\u{1}P\u{2}");
+    other.start_send_with("inbox", 0, &half, b"transaction").expect("send");
+    let sent = respond(&mut other);
+    let at = u64::from_str_radix(&sent.fields["msgId"][16..], 16).expect("a position").to_string();
+    let end = [
+        ("producerGroup", "P"),
+        ("tranStateTableOffset", &sent.fields["queueOffset"]),
+        ("commitLogOffset", &at),
+        ("commitOrRollback", "8"),
+        ("fromTransactionCheck", "false"),
+        ("transactionId", "id"),
+    ];
+    let fields: std::collections::BTreeMap<_, _> = end.into();
+    let one_way = serde_json::json!({ "code": 37, "language": "JAVA", "opaque": 0, "flag": 2, "extFields": fields });
+    other.write(&Connection::frame_with_header(one_way.to_string().as_bytes(), b"")).expect("commit");
+    let pulled = wait_for("the commit", TIMEOUT, || home.pull(&inbox(0), 0, 3, 32, "*").ok().filter(|it| it.max == 5));
+    assert!(pulled.records.iter().map(|record| &record.body[..]).eq([&b"batch"[..], b"transaction"]));
+
+    cluster.stop(0);
+    other.start_send_with("inbox", 0, lite, b"refused").expect("send");
+    let refused = respond(&mut other);
+    assert_eq!(refused.code, SERVICE_NOT_AVAILABLE, "{}", refused.remark);
+    other.send("inbox", 0, "", b"plain").expect("a response").expect("a stored message");
+    assert_eq!(other.pull_all("inbox", 0, 0).len(), 1);
+}

@@ -23,8 +23,8 @@ use crate::server::conn::{Connection, IDLE_TIMEOUT};
 use crate::server::descriptors::{check_unreserved, warn_of_rejection};
 use crate::server::engine::Engine;
 use crate::server::forward::handshake::accept_introduction;
-use crate::server::forward::leader::{Leader, SendForwarder};
 use crate::server::forward::namesrv::NamesrvRelay;
+use crate::server::forward::sends::{SendForwarder, SendRoutes};
 use crate::server::grpc::{self, Grpc};
 use crate::server::http::site::{Monitored, Site};
 use crate::server::http::topics::Topics;
@@ -55,7 +55,7 @@ pub struct Listener {
     address: SocketAddr,
     tls: Option<Arc<Acceptor>>,
     relay: Option<Arc<NamesrvRelay>>,
-    leader: Option<Arc<Leader>>,
+    send_routes: Option<Arc<SendRoutes>>,
     topics: Topics,
     grpc: Grpc,
     trusted_proxies: Arc<TrustedProxies>,
@@ -119,7 +119,7 @@ impl Listener {
             address,
             tls: None,
             relay: None,
-            leader: None,
+            send_routes: None,
             topics: Topics::None,
             grpc: Grpc::None,
             trusted_proxies: Arc::default(),
@@ -219,9 +219,9 @@ impl Listener {
         Self { relay: Some(Arc::new(relay)), ..self }
     }
 
-    /// Passes sends to `leader` while this broker is a Raft follower.
-    pub(crate) fn with_leader(self, leader: Option<Arc<Leader>>) -> Self {
-        Self { leader, ..self }
+    /// Forwards the sends that this broker must not store.
+    pub(crate) fn with_send_routes(self, routes: Arc<SendRoutes>) -> Self {
+        Self { send_routes: Some(routes), ..self }
     }
 
     /// Sets the server behind the `/topics` paths.
@@ -247,10 +247,10 @@ impl Listener {
     /// Accepts and serves connections until the task is dropped.
     pub async fn serve<M: ServerMachine>(self, engine: Arc<Engine<M>>, router: Arc<HttpRouter>) {
         let (budgets, server) = (Arc::clone(engine.budgets()), Box::new(Arc::clone(&engine)));
-        let (relay, leader, own_router) = (self.relay.clone(), self.leader.clone(), Arc::clone(&router));
+        let (relay, send_routes, own_router) = (self.relay.clone(), self.send_routes.clone(), Arc::clone(&router));
         let remoting = move |accepted: Accepted| match relay.clone().filter(|_| accepted.to.is_some()) {
             Some(relay) => relay.serve(accepted).boxed(),
-            None => serve_remoting(&engine, &own_router, leader.clone(), accepted),
+            None => serve_remoting(&engine, &own_router, send_routes.clone(), accepted),
         };
         Self { accepts_introductions: true, ..self }.serve_with(budgets, router, server, Box::new(remoting)).await;
     }
@@ -367,7 +367,7 @@ impl Services {
 pub(crate) fn serve_remoting<M: ServerMachine>(
     engine: &Arc<Engine<M>>,
     router: &HttpRouter,
-    leader: Option<Arc<Leader>>,
+    send_routes: Option<Arc<SendRoutes>>,
     accepted: Accepted,
 ) -> BoxFuture<'static, ()> {
     let Accepted { socket, source, reservation, bytes, websocket, .. } = accepted;
@@ -376,7 +376,7 @@ pub(crate) fn serve_remoting<M: ServerMachine>(
     engine.on_connected(conn, source.addrs, &mailbox);
     Connection::new(Arc::clone(engine), socket, conn, mailbox, reservation)
         .accepted(bytes, websocket, acl)
-        .with_forwarder(leader.map(|leader| SendForwarder::new(leader, source.client())))
+        .with_forwarder(send_routes.map(|routes| SendForwarder::new(routes, source.client())))
         .run()
         .boxed()
 }

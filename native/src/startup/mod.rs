@@ -29,8 +29,8 @@ use crate::server::acl::SharedAcl;
 use crate::server::engine::Engine;
 use crate::server::forward::Forwarder;
 use crate::server::forward::directory::Directory;
-use crate::server::forward::leader::Leader;
 use crate::server::forward::namesrv::LocalBroker;
+use crate::server::forward::sends::SendRoutes;
 use crate::server::grpc::{Grpc, GrpcBroker};
 use crate::server::http::HttpRouter;
 use crate::server::http::topics::{BrokerTopics, Changes, Topics};
@@ -256,7 +256,7 @@ impl RunningBroker {
         engine.with_machine(|machine, _| machine.measure_disk_usage());
         tokio::spawn(follow_settings(Arc::downgrade(&engine), settings_changes, front_door_tx));
         let grpc = GrpcBroker::new(&engine, router.acl(), &directory);
-        let listener = listener.with_leader(Leader::of(&engine, &forwarder));
+        let listener = listener.with_send_routes(SendRoutes::new(&engine, &forwarder));
         let topics = BrokerTopics::new(&engine, Arc::clone(&forwarder), changes);
         let listener =
             listener.with_topics(Topics::Broker(Arc::clone(&topics))).with_grpc(Grpc::Broker(Arc::clone(&grpc)));

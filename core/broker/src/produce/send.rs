@@ -458,6 +458,8 @@ impl<S: Store> Broker<S> {
         let queue_id = match send.queue_id {
             ..0 => self.defaults.last_queue.wrapping_add(1) % rules.write_queues,
             id if (0..queues).contains(&id) => id as u32,
+            // A broker with more queues has forwarded the message to this one, the home of its lite topic.
+            id if has_lite => id as u32 % rules.write_queues,
             id => {
                 let remark =
                     format!("queue {id} of topic [{}] does not exist: the topic has {queues} queues", send.topic);

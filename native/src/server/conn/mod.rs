@@ -35,7 +35,7 @@ use tracing::debug;
 use crate::server::acl::ConnAcl;
 use crate::server::budget::{AUTH_TIMEOUT, Reservation, frame_timeout};
 use crate::server::engine::Engine;
-use crate::server::forward::leader::SendForwarder;
+use crate::server::forward::sends::{Forwarding, SendForwarder};
 use crate::server::mailbox::{Mailbox, Outbound, Signals};
 use crate::server::traits::{Admission, ServerMachine, take_log_slices};
 use crate::server::write_buffer::{MAX_IO_SLICES, WriteBuffer};
@@ -66,7 +66,7 @@ type CloseReason = String;
 enum Event {
     Mailbox(Signals),
     Read(usize),
-    /// The responses to sends that were forwarded to the Raft leader.
+    /// The responses to forwarded sends, or no bytes if a send that the forwarder blocked can continue.
     Forwarded(Vec<u8>),
     /// Frames that were already received are ready to be passed to the state machine.
     Frames,
@@ -91,7 +91,7 @@ pub(crate) struct Connection<M: ServerMachine> {
     /// The client's authenticated identity, as this connection last reported it to the broker or NameServer.
     principal: Principal,
     token: TokenState,
-    /// Set on a client's connection to a Raft node.
+    /// Set on a client's connection to a broker.
     forwarder: Option<Box<SendForwarder>>,
     websocket: Option<WebSocket>,
     /// Read buffer. The first `filled` bytes are valid.
@@ -235,6 +235,9 @@ impl<M: ServerMachine> Connection<M> {
                     Ok(Event::Read(n)) => {
                         self.last_io_at = Instant::now();
                         self.on_read(n)
+                    }
+                    Ok(Event::Forwarded(responses)) if responses.is_empty() => {
+                        self.encode_outbound(Signals { close: false, retry: true })
                     }
                     Ok(Event::Forwarded(responses)) => {
                         self.outbound.push(Outbound::Frame(responses));
@@ -425,8 +428,9 @@ impl<M: ServerMachine> Connection<M> {
         let mut direct = Vec::new();
         let effects = engine.with_machine_for(*conn, last_iteration, outbound, |machine, now| {
             let mut large_response = false;
-            // A token belongs to its connection, so the leader could not authenticate its holder's sends.
-            let mut forwarder = forwarder.as_mut().filter(|_| machine.can_forward_sends() && session.token().is_none());
+            // A token belongs to its connection, so another broker could not authenticate its holder's sends.
+            let mut forwarder = forwarder.as_mut().filter(|_| session.token().is_none());
+            let is_follower = machine.can_forward_sends();
             while frames.next < frames.count && !large_response {
                 let mut incoming = session.get(frames.next, &buffer[..frames.bytes]);
                 token.screen(&mut incoming);
@@ -441,12 +445,19 @@ impl<M: ServerMachine> Connection<M> {
                             principal.clone_from(signer);
                         }
                         if let Some(forwarder) = &mut forwarder
-                            && session
-                                .frame(frames.next, &buffer[..frames.bytes])
-                                .is_some_and(|it| forwarder.try_forward(call, &it))
+                            && let Some(frame) = session.frame(frames.next, &buffer[..frames.bytes])
                         {
-                            frames.next += 1;
-                            continue;
+                            match forwarder.offer(call, &frame, &request, is_follower) {
+                                Forwarding::Local => {}
+                                Forwarding::Queued => {
+                                    frames.next += 1;
+                                    continue;
+                                }
+                                Forwarding::Blocked => {
+                                    frames.blocked = true;
+                                    break;
+                                }
+                            }
                         }
                         large_response = request.has_large_response();
                         if let (Request::Authenticate { .. }, Some(token)) = (&request, session.token()) {

@@ -35,8 +35,8 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of lookups in flight. gRPC clients that start together each need a lookup within their 3 s deadline.
 const MAX_LOOKUPS: usize = 32;
 /// Maximum number of cached routes. A full cache evicts an arbitrary route.
-const MAX_ROUTES: usize = 4096;
-const MAX_TOPIC_BYTES: usize = 255;
+pub(super) const MAX_ROUTES: usize = 4096;
+pub(super) const MAX_TOPIC_BYTES: usize = 255;
 
 /// A topic's route with its absent brokers, or `None` if the NameServers do not know the topic.
 type Route = Option<Arc<TopicRoute>>;

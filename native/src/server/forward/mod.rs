@@ -9,12 +9,14 @@ pub(crate) mod directory;
 mod exchange;
 pub(crate) mod handshake;
 pub(crate) mod health;
-pub(crate) mod leader;
+mod homes;
+mod leader;
 pub(crate) mod namesrv;
 mod old_clients;
 mod pipe;
 pub(crate) mod remoting;
 mod routing;
+pub(crate) mod sends;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -286,7 +286,7 @@ pub(super) struct Upstream {
 }
 
 impl Upstream {
-    fn open(door: &Arc<Forwarder>, server: Server, client: Client, queued: Vec<u8>) -> Self {
+    pub(super) fn open(door: &Arc<Forwarder>, server: Server, client: Client, queued: Vec<u8>) -> Self {
         let (door, target) = (Arc::clone(door), server.clone());
         let task = Box::pin(async move {
             match target {
