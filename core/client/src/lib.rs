@@ -235,6 +235,12 @@ enum Purpose {
         queue: Box<MessageQueue>,
         version: i64,
     },
+    /// Asks the queue's broker to record the start of a new consumer group.
+    StartGroup {
+        group: GroupId,
+        queue: Box<MessageQueue>,
+        version: i64,
+    },
     /// A request whose response the client ignores.
     Notify,
     /// The periodic check of a broker from which this topic is read.
@@ -378,6 +384,9 @@ impl Client {
             Purpose::PopOutcome(assign, serial) => self.on_pop_outcome(now, assign, serial, None),
             Purpose::PopAcks(assign, serial) => self.on_pop_acks(now, assign, serial, false),
             Purpose::Progress { group, queue, version } => self.on_progress(now, group, &queue, version, Err(error)),
+            Purpose::StartGroup { group, queue, version } => {
+                self.on_group_started(now, group, &queue.topic, version, 0)
+            }
             Purpose::Probe(topic) => self.refresh_route_throttled(now, &topic),
             Purpose::Notify | Purpose::GroupHeartbeat { .. } | Purpose::Unlock => {}
             #[cfg(feature = "raw-requests")]
@@ -520,6 +529,10 @@ impl Machine for Client {
                 Purpose::PopAcks(assign, serial) => self.on_pop_acks(now, assign, serial, response.is_success()),
                 Purpose::Progress { group, queue, version } => {
                     self.on_progress(now, group, &queue, version, consumer::progress::parse(&queue, response));
+                }
+                Purpose::StartGroup { group, queue, version } => {
+                    let skipped = response.field("skipped").and_then(|count| count.parse().ok());
+                    self.on_group_started(now, group, &queue.topic, version, skipped.unwrap_or(0));
                 }
                 Purpose::SendBack(assign, offset) => self.on_send_back_response(now, assign, offset, response),
                 Purpose::Commit(assign) if response.code != Code::SUCCESS => self.on_commit_failed(assign),

@@ -112,7 +112,9 @@ pub(super) fn check_request(
         Request::QueryOffset { group: name, queue, .. } => {
             topic(queue.topic, READ).and_then(|()| require(group(name), READ))
         }
-        Request::ClaimQueue { group: name, queue, .. } | Request::ReportFailure { group: name, queue, .. } => {
+        Request::StartGroup { group: name, last: queue, .. }
+        | Request::ClaimQueue { group: name, queue, .. }
+        | Request::ReportFailure { group: name, queue, .. } => {
             topic(queue.topic, SUB).and_then(|()| require(group(name), SUB))
         }
         Request::UpdateOffset { group: name, queue, .. } => {

@@ -174,6 +174,11 @@ impl<'a> Request<'a> {
                 delay_ms: frame.long("delay")?,
                 failure: frame.str("failure")?,
             },
+            rc::QUERY_CONSUMER_OFFSET if frame.field("startAt").is_some() => Self::StartGroup {
+                group: frame.str("consumerGroup")?,
+                last: frame.queue()?,
+                at: Some(Unix(frame.long("startAt")?)).filter(|at| at.0 >= 0),
+            },
             rc::QUERY_CONSUMER_OFFSET if frame.field("claim").is_some() => {
                 let name = frame.str("claim")?;
                 let claim = [Claim::Acquire, Claim::TakeOver, Claim::Release].into_iter().find(|c| c.name() == name);

@@ -337,9 +337,10 @@ impl Request<'_> {
             Self::SendReply(_) => rc::SEND_REPLY_MESSAGE_V2,
             Self::Pull(_) => rc::PULL_MESSAGE,
             Self::QueryMessage(_) => rc::QUERY_MESSAGE,
-            Self::QueryOffset { .. } | Self::ClaimQueue { .. } | Self::ReportFailure { .. } => {
-                rc::QUERY_CONSUMER_OFFSET
-            }
+            Self::QueryOffset { .. }
+            | Self::ClaimQueue { .. }
+            | Self::StartGroup { .. }
+            | Self::ReportFailure { .. } => rc::QUERY_CONSUMER_OFFSET,
             Self::UpdateOffset { .. } => rc::UPDATE_CONSUMER_OFFSET,
             Self::SearchOffset { .. } => rc::SEARCH_OFFSET_BY_TIMESTAMP,
             Self::MaxOffset(_) => rc::GET_MAX_OFFSET,
@@ -438,6 +439,12 @@ fn write(request: &Request<'_>, request_id: RequestId, oneway: bool, binary: boo
             w.int("offset", *offset);
             w.int("delay", *delay_ms);
             w.str("failure", failure);
+        }
+        Request::StartGroup { group, last, at } => {
+            w.str("consumerGroup", group);
+            w.queue(last);
+            w.bool("setZeroIfNotFound", false);
+            w.int("startAt", at.map_or(-1, |at| at.0.max(0)));
         }
         Request::ClaimQueue { group, queue, claim } => {
             w.str("consumerGroup", group);

@@ -10,7 +10,7 @@ use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::light::addressed_topic;
-use skylark_core::wire::reply::{Refusal, Reply};
+use skylark_core::wire::reply::{GenericResponse, Refusal, Reply};
 use skylark_core::wire::request::{Boundary, Claim, LastRead, QueueRef};
 use skylark_store::consume_queue::{OffsetRange, TopicKey};
 use skylark_store::{CacheMiss, Store};
@@ -23,6 +23,18 @@ struct OffsetSearch {
     source: Source,
     kind: SearchKind,
     probes: Probes,
+}
+
+/// The progress of [`Broker::start_group`], which continues after a cache miss.
+struct GroupStart {
+    call: Call,
+    group: String,
+    topic: String,
+    at: Option<Unix>,
+    /// The number of queues that remain.
+    queues: u32,
+    probes: Probes,
+    skipped: i64,
 }
 
 /// The store times that a search by time has read so far, by queue offset.
@@ -143,6 +155,52 @@ impl<S: Store> Broker<S> {
     fn follows_pops(&self, group: &str, queue: QueueRef<'_>, start: i64) -> bool {
         self.tables.offsets.get(group, queue.topic, queue.queue_id as u32) != Some(start)
             || self.tables.topics.get(&self.pop_retry_topic(group, queue.topic)).is_some()
+    }
+
+    /// Commits the start offsets of a new group, so that its other members start where the first one decided.
+    pub(crate) fn start_group(
+        &mut self,
+        call: Call,
+        group: &str,
+        last: QueueRef<'_>,
+        at: Option<Unix>,
+    ) -> HandlerResult<S::LogSlice> {
+        let queues = self.resolve_queue(last)?.1 + 1;
+        let (group, topic) = (group.into(), last.topic.into());
+        self.run_group_start(GroupStart { call, group, topic, at, queues, probes: Probes::new(), skipped: 0 })
+    }
+
+    fn run_group_start(&mut self, mut start: GroupStart) -> HandlerResult<S::LogSlice> {
+        if self.is_slave() || self.is_raft_follower() {
+            return Err(not_master());
+        }
+        let (group, topic) = (&*start.group, &*start.topic);
+        self.tables.groups.get_or_create(&self.config, self.now.wall, group)?;
+        let key = self.existing_topic(topic)?.key;
+        // Queue 0 comes last, because clients take its offset for the group's progress.
+        while let Some(id) = start.queues.checked_sub(1) {
+            if self.tables.offsets.get(group, topic, id).is_none() {
+                let OffsetRange { min, max } = self.log.queues().bounds(key, id);
+                let kind = start.at.map(|at| SearchKind::Offset(at, Boundary::Lower));
+                let offset = match kind.map_or(Ok(None), |kind| self.search_queue(key, id, kind, &mut start.probes)) {
+                    Ok(offset) => offset.unwrap_or(max as i64),
+                    Err(missing) => {
+                        self.park_load(missing, start.call, move |broker, _, _| broker.run_group_start(start));
+                        return Ok(None);
+                    }
+                };
+                self.tables.offsets.try_commit(self.config.max_offsets, group, topic, id, offset)?;
+                self.mark_verified(group, &Source::Queue(key, id));
+                if self.tracks_subscription(group, topic) {
+                    self.tables.offsets.expect_start(self.now.wall, group, topic, id);
+                }
+                start.skipped += offset - min as i64;
+            }
+            (start.queues, start.probes) = (id, Probes::new());
+        }
+        let fields = vec![("skipped", start.skipped.to_string())];
+        let response = GenericResponse { code: Code::SUCCESS, fields, body: Vec::new(), slices: Vec::new() };
+        self.reply_when_committed(start.call, Reply::Generic(response))
     }
 
     /// Claims or releases a queue; see `clients::claims`. A claim holds only while its holder is a member of the group.

@@ -703,6 +703,7 @@ impl<S: Store> Broker<S> {
             Request::Pull(pull) => self.pull(now, call, &pull),
             Request::QueryMessage(query) => self.query(call, &query),
             Request::QueryOffset { group, queue, zero_if_none } => self.query_offset(call, group, queue, zero_if_none),
+            Request::StartGroup { group, last, at } => self.start_group(call, group, last, at),
             Request::ClaimQueue { group, queue, claim } => self.claim_queue(call, group, queue, claim),
             Request::ReportFailure { group, queue, offset, delay_ms, failure } => {
                 self.report_failure(call.conn, group, (queue, offset), (failure, delay_ms))

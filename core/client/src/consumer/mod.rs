@@ -102,6 +102,10 @@ enum GroupProgress {
         without_offset: Vec<Arc<str>>,
         in_flight: usize,
     },
+    /// The group is new, and no member may have recorded its start yet.
+    New,
+    /// This number of brokers have yet to respond to the request that records the start.
+    Starting(usize),
     None,
     Some,
 }

@@ -3,9 +3,11 @@
 //! The option `from` applies only to a group without progress. A group with progress reads a queue without an offset
 //! from its first message, because that queue was added after the group started (DEL-1).
 //!
-//! Queues are added at the end, so the client asks each broker only about its first queue. The client asks as soon as
-//! it knows the route, because the members of a new group soon commit their start offsets, which look like progress.
-//! If another member is faster, this client delivers older messages than `from` requests, and skips none.
+//! Queues are added at the end, so the client asks each broker only about its first queue. Start offsets look like
+//! progress, so a member of a new group has the brokers record them for all queues at once, before it commits any.
+//!
+//! Apache's broker ignores that request. If another member is faster there, this client delivers older messages than
+//! `from` requests, and skips none. It asks as soon as it knows the route, which makes that rare.
 
 use skylark_core::prelude::*;
 use skylark_core::time::Now;
@@ -14,6 +16,7 @@ use skylark_core::wire::request::{QueueRef, Request};
 use skylark_core::wire::response::Response;
 
 use super::GroupProgress;
+use crate::config::StartFrom;
 use crate::connections::Urgency;
 use crate::error::{ClientError, no_broker};
 use crate::message::MessageQueue;
@@ -33,7 +36,7 @@ impl Client {
             route.iter().filter(is_unanswered).filter(|queue| initial.contains(*queue)).cloned().collect();
         *in_flight = queues.len();
         if queues.is_empty() {
-            sub.progress = GroupProgress::None;
+            sub.progress = GroupProgress::New;
         }
         let (name, version) = (group.name.clone(), sub.version);
         for queue in queues {
@@ -72,8 +75,45 @@ impl Client {
             // A queue that needs the result repeats the query after its backoff.
             Err(error) => return self.report_consumer_error(id, &queue.topic, &error),
         }
-        let Some(sub) = self.consumers.sub(id, &queue.topic) else { return };
-        if !matches!(sub.progress, GroupProgress::Unknown { .. }) {
+        self.resume_queues(now, id, &queue.topic);
+    }
+
+    /// Asks the brokers to record the start of a new group, unless that has been done.
+    pub(super) fn start_group(&mut self, now: Now, id: GroupId, topic: &str, commits: bool) {
+        let Some(group) = self.consumers.groups.get_mut(&id) else { return };
+        let Some(sub) = group.subs.get_mut(topic).filter(|sub| sub.progress == GroupProgress::New) else { return };
+        // A broker's queues are adjacent and in order. A pop records its own start.
+        let mut queues: Vec<MessageQueue> = Vec::new();
+        for queue in sub.initial_queues.iter().flat_map(|all| all.iter()).filter(|_| commits && sub.tail == 0) {
+            queues.pop_if(|last| last.broker == queue.broker);
+            queues.push(queue.clone());
+        }
+        sub.progress = if queues.is_empty() { GroupProgress::None } else { GroupProgress::Starting(queues.len()) };
+        let at = if let StartFrom::Time(at) = sub.options.from { Some(at) } else { None };
+        let (name, version) = (group.name.clone(), sub.version);
+        for queue in queues {
+            let Some(address) = self.routes.master_or_any(&queue.broker).map(ToString::to_string) else {
+                self.on_group_started(now, id, topic, version, 0);
+                continue;
+            };
+            let request = Request::StartGroup { group: &name, last: QueueRef { topic, queue_id: queue.id }, at };
+            let purpose = Purpose::StartGroup { group: id, queue: Box::new(queue), version };
+            self.send_request(now, &address, &request, self.config.request_timeout, Urgency::Background, purpose);
+        }
+    }
+
+    /// Records one broker's response. After a failure, each queue's owner commits the start offset itself.
+    pub(crate) fn on_group_started(&mut self, now: Now, id: GroupId, topic: &str, version: i64, skipped: u64) {
+        let Some(sub) = self.consumers.sub_mut(id, topic).filter(|sub| sub.version == version) else { return };
+        let GroupProgress::Starting(count) = sub.progress else { return };
+        sub.progress = if count > 1 { GroupProgress::Starting(count - 1) } else { GroupProgress::None };
+        sub.skipped = sub.skipped.saturating_add(skipped);
+        self.resume_queues(now, id, topic);
+    }
+
+    fn resume_queues(&mut self, now: Now, id: GroupId, topic: &str) {
+        let Some(sub) = self.consumers.sub(id, topic) else { return };
+        if !matches!(sub.progress, GroupProgress::Unknown { .. } | GroupProgress::Starting(_)) {
             for assign in sub.assigned.values().copied().collect::<Vec<_>>() {
                 if self.consumers.assigned.get(&assign).is_some_and(|assigned| assigned.needs_progress) {
                     self.timers.unset(&Timer::Queue(assign));

@@ -153,10 +153,12 @@ impl Client {
     pub(super) fn initial_position(&mut self, now: Now, assign: AssignId) -> Option<StartFrom> {
         let assigned = self.consumers.assigned.get(&assign)?;
         let (group, topic) = (assigned.group, assigned.queue.topic.clone());
+        let commits = !assigned.skips_commits;
         self.query_progress(now, group, &topic);
+        self.start_group(now, group, &topic, commits);
         let sub = self.consumers.sub(group, &topic)?;
         let from = match sub.progress {
-            GroupProgress::Unknown { .. } => None,
+            GroupProgress::Unknown { .. } | GroupProgress::New | GroupProgress::Starting(_) => None,
             GroupProgress::Some => Some(StartFrom::First),
             GroupProgress::None => Some(sub.options.from),
         };

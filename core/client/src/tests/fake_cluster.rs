@@ -128,6 +128,7 @@ impl Cluster {
             Request::QueryOffset { queue, .. } | Request::ClaimQueue { queue, .. } => {
                 format!("progress {}/{}", queue.topic, queue.queue_id)
             }
+            Request::StartGroup { last, .. } => format!("start {}/{}", last.topic, last.queue_id),
             Request::MaxOffset(queue) => format!("max {}/{}", queue.topic, queue.queue_id),
             Request::Route { topic, .. } => format!("route {topic}"),
             Request::Authenticate { .. } => "token".to_owned(),
@@ -203,8 +204,10 @@ impl Cluster {
                 })
             }
             Request::Pull(pull) => return self.pull(address, now, call, pull),
-            // Like Apache's broker, this one ignores claims.
-            Request::QueryOffset { group, queue, .. } | Request::ClaimQueue { group, queue, .. } => {
+            // Like Apache's broker, this one ignores claims and starts.
+            Request::QueryOffset { group, queue, .. }
+            | Request::StartGroup { group, last: queue, .. }
+            | Request::ClaimQueue { group, queue, .. } => {
                 let key = ((*group).to_owned(), queue.topic.to_owned(), address.to_owned(), queue.queue_id);
                 match self.offsets.get(&key) {
                     Some(offset) => Reply::Offset(*offset),

@@ -212,6 +212,14 @@ pub enum Request<'a> {
         queue: QueueRef<'a>,
         claim: Claim,
     },
+    /// Gives a new consumer group an offset in each queue up to `last` that has none. This is code 14 with the extra field
+    /// `startAt`, which other brokers ignore. The response's field `skipped` counts the messages before these offsets.
+    StartGroup {
+        group: &'a str,
+        last: QueueRef<'a>,
+        /// The store time of the first message to consume, or `None` for the end of each queue.
+        at: Option<Unix>,
+    },
     /// Reports a failed delivery that the consumer retries by itself. It is a one-way request with code 14 and the extra
     /// field `failure`, which other brokers ignore.
     ReportFailure {

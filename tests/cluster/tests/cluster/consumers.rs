@@ -7,7 +7,7 @@ use skylark_client_core::{
 };
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{QueueRef, Request, SendMessage};
-use skylark_core::wire::types::TopicConfig;
+use skylark_core::wire::types::{ConsumerData, Heartbeat, Subscription, TopicConfig};
 use skylark_test_cluster::World;
 
 use crate::replication::{message, topic};
@@ -159,6 +159,26 @@ fn members_that_start_a_group_together_skip_stored_messages() {
     world.run(100);
     let all: Vec<Message> = members.iter().flat_map(|member| member.take(&mut world)).collect();
     assert_eq!(texts(&all), ["new"; 4]);
+}
+
+#[test]
+fn late_member_of_a_new_group_starts_where_the_first_one_did() {
+    for by_time in [false, true] {
+        let mut world = cluster(4);
+        (0..4).for_each(|queue| put(&mut world, BROKER, queue, "old"));
+        world.run(1_000);
+        let from = if by_time { StartFrom::Time(world.now.wall) } else { StartFrom::Last };
+        let options = SubscribeOptions { from, ..SubscribeOptions::default() };
+        // This member is assigned half of the queues, and is too slow to start them.
+        let subscription = Subscription { topic: "T".into(), expression: "*".into(), ..Subscription::default() };
+        let consumer = ConsumerData { group: "G".into(), subscriptions: vec![subscription], ..ConsumerData::default() };
+        let heartbeat = Heartbeat { client_id: "b".into(), consumers: vec![consumer], ..Heartbeat::default() };
+        world.request(BROKER, Request::Heartbeat(heartbeat));
+        Member::join(&mut world, "a", options.clone());
+        (0..4).for_each(|queue| put(&mut world, BROKER, queue, "new"));
+        let late = Member::join(&mut world, "c", options);
+        assert_eq!(texts(&late.take(&mut world)), ["new"]);
+    }
 }
 
 /// Returns a member that has the messages "running" and "buffered", and a new member that is assigned their queue.
