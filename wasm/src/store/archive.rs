@@ -5,6 +5,8 @@
 //! - An archive is validated to its end before it replaces any stored data.
 //! - An import writes the store header last, so an incomplete import is treated as no store at all.
 
+use std::mem::take;
+
 use js_sys::{Function, Math, Promise, Uint8Array};
 use skylark_core::ids::LogPos;
 use skylark_core::wire::body::TopicConfigTable;
@@ -22,7 +24,7 @@ use crate::events::StoreEvent;
 use crate::store::sqlite::SqliteStorage;
 use crate::store::storage::{Connection, LOG, Location, QUEUES, StorageError, TABLES, chunk_key};
 use crate::store::write_batch::{HEADER_KEY, PAGE_UNITS, parse_page_key, write_units};
-use crate::store::{PersistentStore, light};
+use crate::store::{PersistentStore, compaction, idb, light};
 
 /// Number of bytes that an import writes per transaction.
 const BATCH_BYTES: usize = 4 << 20;
@@ -167,18 +169,20 @@ pub struct Import {
 
 #[wasm_bindgen]
 impl Import {
-    /// Starts an import. If `store` is given, clears that store, which must not be open elsewhere.
+    /// Starts an import. If `store` is given, deletes that store, which must not be open elsewhere.
     pub async fn begin(store: Option<String>) -> Result<Self, JsValue> {
         let conn = match store {
             None => None,
             Some(store) => {
-                let location = Location::IndexedDb(store);
-                let conn = location.connect(|| ()).await.map_err(import_error)?;
-                let conn = conn.ok_or_else(|| location.newer_version_error(None))?;
-                let tx = conn.begin_write(false).map_err(import_error)?;
-                tx.clear().map_err(import_error)?;
-                tx.complete().await.map_err(import_error)?;
-                Some(conn)
+                let location = Location::IndexedDb(store.clone());
+                let connect = async || -> Result<Connection, JsValue> {
+                    let conn = location.connect(|| ()).await.map_err(import_error)?;
+                    Ok(conn.ok_or_else(|| location.newer_version_error(None))?)
+                };
+                drop(connect().await?);
+                // Chromium frees a deleted database sooner than deleted values.
+                idb::erase(&store).await.map_err(import_error)?;
+                Some(connect().await?)
             }
         };
         Ok(Self { conn, ..Self::default() })
@@ -281,24 +285,28 @@ impl Import {
 
     async fn save(&mut self, store_header: Option<StoreHeader>) -> Result<(), StorageError> {
         let Some(conn) = &self.conn else { return Ok(()) };
-        let tx = conn.begin_write(store_header.is_some())?;
-        for (at, bytes) in self.log.drain(..) {
-            tx.put(LOG, &chunk_key(at), &bytes)?;
-        }
-        for (table, bytes) in self.tables.drain(..) {
-            tx.put(TABLES, &table.name().into(), &append_checksum(bytes))?;
-        }
-        if let Some(store_header) = store_header {
-            tx.put(TABLES, &HEADER_KEY.into(), &store_header.encode())?;
-        }
-        kept::write(&tx, &KeptWrite::Put(std::mem::take(&mut self.parts)))?;
-        write_units(&tx, &self.units).await?;
-        self.units.clear();
-        for part in std::mem::take(&mut self.light) {
-            light::write(&tx, &part).await?;
-        }
+        let (log, tables, parts) = (take(&mut self.log), take(&mut self.tables), KeptWrite::Put(take(&mut self.parts)));
+        let (units, light_parts) = (take(&mut self.units), take(&mut self.light));
         self.buffered_bytes = 0;
-        tx.complete().await
+        let write = async || {
+            let tx = conn.begin_write(store_header.is_some())?;
+            for (at, bytes) in &log {
+                tx.put(LOG, &chunk_key(*at), bytes)?;
+            }
+            for (table, bytes) in &tables {
+                tx.put(TABLES, &table.name().into(), &append_checksum(bytes.clone()))?;
+            }
+            if let Some(store_header) = store_header {
+                tx.put(TABLES, &HEADER_KEY.into(), &store_header.encode())?;
+            }
+            kept::write(&tx, &parts)?;
+            write_units(&tx, &units).await?;
+            for part in &light_parts {
+                light::write(&tx, part).await?;
+            }
+            tx.complete().await
+        };
+        compaction::retry_if_full(conn, write).await
     }
 }
 

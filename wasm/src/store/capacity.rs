@@ -17,7 +17,10 @@ const OVERHEAD: f64 = 1.25;
 /// The number of bytes by which the log may still grow in a full store. They come from its reserve.
 ///
 /// A bridge needs them for its lane markers. Sends cannot use them, because a broker with a hold keeps 64 KiB unused.
-pub(super) const BYTES_WHEN_FULL: u64 = 60 << 10;
+const BYTES_WHEN_FULL: u64 = 60 << 10;
+/// The same for a store that reports [`Store::is_over_quota`], where they also take retries, dead letters and deferred
+/// messages. The broker then keeps 192 KiB unused.
+const BYTES_OVER_QUOTA: u64 = 188 << 10;
 
 /// The default `maxMessageSize`.
 const LARGEST_MESSAGE_BYTES: u64 = 4 << 20;
@@ -25,7 +28,20 @@ const LARGEST_MESSAGE_BYTES: u64 = 4 << 20;
 impl State {
     /// Returns whether a send may not fit. A small quota never has all the space that the broker wants to preallocate.
     pub(super) fn is_nearly_full(&self) -> bool {
-        self.quota_low && self.capacity_end < self.header.end.plus(LARGEST_MESSAGE_BYTES)
+        self.quota_low && self.capacity_end < self.next_position().plus(LARGEST_MESSAGE_BYTES)
+    }
+
+    /// Returns the position of the next write, which is in the next segment if the log ends with a filler.
+    fn next_position(&self) -> LogPos {
+        self.header.end.plus(self.chunks.resident_len(self.header.end) as u64)
+    }
+
+    /// Moves the remaining capacity past the padding of a segment that has just ended, because padding takes no space.
+    pub(super) fn skip_padding(&mut self) {
+        let next = self.next_position();
+        if self.capacity_end < next {
+            self.capacity_end = next.plus(self.capacity_end.0.saturating_sub(self.header.end.0));
+        }
     }
 }
 
@@ -44,12 +60,22 @@ impl PersistentStore {
         matches!(self.0.location, Location::Sqlite(_))
     }
 
+    /// Returns whether the broker frees space when the store exceeds a browser's quota.
+    pub(super) fn has_quota_retention(&self) -> bool {
+        !self.is_sqlite() && !self.0.is_replicated
+    }
+
+    /// Returns the position up to which the log may grow if the store is full now.
+    pub(super) fn end_when_full(&self, state: &State) -> LogPos {
+        state.next_position().plus(if self.has_quota_retention() { BYTES_OVER_QUOTA } else { BYTES_WHEN_FULL })
+    }
+
     /// Returns the position up to which the log fits in `space`.
     fn limit(&self, space: Option<DiskSpace>) -> LogPos {
         let state = self.0.state.borrow();
         let free = if state.reserve.is_missing { 0.0 } else { space.map_or(f64::INFINITY, |space| space.free as f64) };
         let usable = ((free - RESERVED_BYTES) / OVERHEAD).clamp(0.0, (1_u64 << 40) as f64) as u64;
-        let floor = state.capacity_end.min(state.header.end.plus(BYTES_WHEN_FULL));
+        let floor = state.capacity_end.min(self.end_when_full(&state));
         state.committed.end.plus(usable).max(floor).max(state.header.end)
     }
 

@@ -4,11 +4,12 @@
 //! queue entries fail, as on a full disk, and the broker repeats them. Deletions get their own transaction.
 //!
 //! A browser reveals its quota only by refusing a write, and then refuses even the smallest one. An IndexedDB store
-//! therefore keeps a reserve, and deletes it to free space for offsets and lane markers. The store counts as full until
-//! it has the reserve again.
+//! therefore keeps a reserve, and deletes it to free space for the writes that let the log drain: offsets, retries,
+//! dead letters, lane markers and copies of deferred messages. The store counts as full until it has the reserve again.
+//!
+//! Invariant: freeing space never deletes the database, so a reload at any point finds the tables.
 
 use std::mem;
-use std::rc::Rc;
 
 use gloo_timers::future::TimeoutFuture;
 use js_sys::Math;
@@ -16,12 +17,10 @@ use skylark_core::ids::LogPos;
 use skylark_store::chunks::StoreHeader;
 use skylark_store::kept::KeptWrite;
 use skylark_store::{Store, StoreCompletion, StoreError, StoreRequestKind};
-use wasm_bindgen::JsValue;
 
-use super::capacity::BYTES_WHEN_FULL;
-use super::storage::{Connection, Location, SPACES, StorageError, TABLES};
-use super::write_batch::{Fence, HEADER_KEY, WriteBatch, write_batch};
-use super::{PersistentStore, idb};
+use super::storage::{Connection, StorageError, TABLES};
+use super::write_batch::{WriteBatch, write_batch};
+use super::{PersistentStore, compaction};
 use crate::events::StoreEvent;
 
 /// The key of the reserve in the `tables` space.
@@ -31,21 +30,37 @@ const RESERVE_BYTES: usize = 512 << 10;
 /// The key of a second value that must fit too, so that a store does not leave the full state for one message.
 const MARGIN_KEY: &str = "margin";
 const RETRY_MS: u32 = 500;
-/// Chromium frees a deleted database when it closes the origin's storage, 2 s after the last connection.
-pub(super) const RELEASE_MS: u32 = 3000;
-/// The number of failed attempts to restore the reserve after which a deletion has had its effect.
-const ATTEMPTS_AFTER_DELETION: u32 = 3;
+/// Sends in flight may use this many bytes of the reserve. Consumers need the rest to drain the store.
+const MAX_IN_FLIGHT_BYTES: u64 = 128 << 10;
+/// The number of compactions that follow a deletion, unless the reserve fits earlier.
+const COMPACTIONS_PER_DELETION: u32 = 6;
+/// While small writes fit, the first attempt to restore the reserve that compacts without a deletion.
+const FIRST_IDLE_COMPACTION: u32 = 16;
 
 #[derive(Default)]
 pub(super) struct Reserve {
     pub(super) is_missing: bool,
-    /// Whether the database is closed for [`PersistentStore::rebuild`].
-    pub(super) is_rebuilding: bool,
     /// The end of the log when this writer deleted the reserve.
     released_at: LogPos,
-    /// The origin's usage in bytes above which the browser has not freed the deleted chunks.
-    expected_usage: Option<u64>,
+    /// The failed attempts to restore the reserve since writes last stopped fitting.
     attempts: u32,
+    compactions_left: u32,
+}
+
+impl Reserve {
+    pub(super) fn on_committed(&mut self, batch: &WriteBatch) {
+        if batch.expired_below.is_some() || matches!(batch.kept, Some(KeptWrite::Delete(_))) {
+            self.compactions_left = COMPACTIONS_PER_DELETION;
+        }
+    }
+
+    /// Counts a failed attempt to restore the reserve, and returns whether a compaction is due. Each one rewrites
+    /// megabytes, so those that follow no deletion back off.
+    fn count_attempt(&mut self, is_exceeded: bool) -> bool {
+        let follows_deletion = self.compactions_left > 0;
+        (self.attempts, self.compactions_left) = (self.attempts + 1, self.compactions_left.saturating_sub(1));
+        follows_deletion || self.attempts.is_power_of_two() && (is_exceeded || self.attempts >= FIRST_IDLE_COMPACTION)
+    }
 }
 
 impl PersistentStore {
@@ -57,7 +72,13 @@ impl PersistentStore {
         } else {
             self.recover_from_quota().await;
         }
-        self.update_quota_state(|state| state.quota_low = state.reserve.is_missing);
+        self.update_quota_state(|state| {
+            state.quota_low = state.reserve.is_missing;
+            // The previous writer may have ended just after a deletion.
+            if state.header.start > LogPos(0) {
+                state.reserve.compactions_left = COMPACTIONS_PER_DELETION;
+            }
+        });
     }
 
     /// Handles a batch that did not fit.
@@ -65,10 +86,13 @@ impl PersistentStore {
         let mut has_reserve = false;
         self.update_quota_state(|state| {
             batch.append(mem::take(&mut state.pending));
-            (state.pending, state.quota_exceeded) = (batch, true);
+            state.pending = batch;
+            if !mem::replace(&mut state.quota_exceeded, true) {
+                state.reserve.attempts = 0;
+            }
             if !self.is_sqlite() {
                 has_reserve = !mem::replace(&mut state.reserve.is_missing, true);
-                state.capacity_end = state.capacity_end.min(state.header.end.plus(BYTES_WHEN_FULL));
+                state.capacity_end = state.capacity_end.min(self.end_when_full(state));
                 state.quota_low = true;
                 if has_reserve {
                     state.reserve.released_at = state.header.end;
@@ -76,14 +100,20 @@ impl PersistentStore {
             }
         });
         let Ok(conn) = self.connection().await else { return };
-        let is_stuck = self.0.state.borrow().committed.end < self.0.state.borrow().reserve.released_at;
+        let in_flight = {
+            let state = self.0.state.borrow();
+            state.reserve.released_at.0.saturating_sub(state.committed.end.0)
+        };
         if has_reserve {
             _ = delete(&conn, RESERVE_KEY).await;
-        } else if is_stuck && self.is_over_quota() {
-            // These unacknowledged messages would keep the newest segment forever. Only a restart discards them.
+        }
+        let allowed = if has_reserve { MAX_IN_FLIGHT_BYTES } else { 0 };
+        if in_flight > allowed && self.is_over_quota() {
+            // These unacknowledged messages would use up the reserve, or never fit. Only a restart discards them.
             self.close();
             return self.emit(&StoreEvent::Failed { why: "full", message: self.full_message() });
-        } else {
+        }
+        if !has_reserve {
             self.commit_deletions(&conn).await;
             self.fail_metadata_writes();
         }
@@ -109,6 +139,7 @@ impl PersistentStore {
         }
         let mut state = self.0.state.borrow_mut();
         (state.committed, state.pending.expired_below) = (header, None);
+        state.reserve.on_committed(&batch);
         state.pending.kept.take_if(|_| batch.kept.is_some());
         let is_empty = state.header.start == state.header.end;
         let is_done = |completion: &mut StoreCompletion| match completion {
@@ -144,37 +175,30 @@ impl PersistentStore {
         }
     }
 
-    /// Tries to restore a missing reserve, unless accepted messages still wait for space.
+    /// Tries to restore a missing reserve, and otherwise asks the browser to free the space of deleted values.
     pub(super) async fn recover_from_quota(&self) {
-        let is_due = {
+        let (is_exceeded, is_written, start) = {
             let state = self.0.state.borrow();
-            state.reserve.is_missing && state.committed.end == state.header.end
-        };
-        if !is_due {
-            return;
-        }
-        let Ok(conn) = self.connection().await else { return };
-        if self.write_reserve(&conn).await.is_ok() {
-            if self.0.state.borrow().quota_exceeded {
-                self.save_header();
+            if !state.reserve.is_missing
+                || state.committed.end < state.reserve.released_at && self.has_quota_retention()
+            {
+                return;
             }
-            return self
-                .update_quota_state(|state| (state.reserve, state.quota_exceeded) = (Reserve::default(), false));
-        }
-        let usage = self.usage().await;
-        let must_rebuild = {
-            let state = &mut *self.0.state.borrow_mut();
-            let is_drained = state.header.end == state.header.start;
-            state.reserve.attempts += 1;
-            is_drained
-                && state.reserve.attempts >= ATTEMPTS_AFTER_DELETION
-                && state.reserve.expected_usage.take().is_some_and(|expected| usage > Some(expected))
+            (state.quota_exceeded, state.committed.end == state.header.end, state.committed.start)
         };
-        if must_rebuild {
-            self.0.state.borrow_mut().reserve.is_rebuilding = true;
-            // After an error, the next connection finds the old database, or reports that the store was cleared.
-            _ = self.rebuild(&conn).await;
-            self.0.state.borrow_mut().reserve.is_rebuilding = false;
+        let Ok(conn) = self.connection().await else { return };
+        if is_exceeded {
+            // The header comes first, because `open` trusts its start of the log once the reserve exists.
+            self.save_header();
+        } else if is_written && self.write_reserve(&conn).await.is_ok() {
+            return self.update_quota_state(|state| {
+                // The remaining compactions run when the store is next full.
+                state.reserve = Reserve { compactions_left: state.reserve.compactions_left, ..Reserve::default() };
+            });
+        }
+        let is_due = self.0.state.borrow_mut().reserve.count_attempt(is_exceeded);
+        if is_due && let Connection::IndexedDb(conn) = &*conn {
+            _ = compaction::compact(conn, start).await;
         }
     }
 
@@ -196,70 +220,6 @@ impl PersistentStore {
         tx.put(TABLES, &MARGIN_KEY.into(), &noise)?;
         tx.complete().await?;
         delete(conn, MARGIN_KEY).await
-    }
-
-    async fn usage(&self) -> Option<u64> {
-        self.0.location.disk_space().await.map(|space| space.total - space.free)
-    }
-
-    /// Records that the log of a store over its quota is about to be deleted up to `new_start`.
-    pub(super) async fn expect_free_space(&self, new_start: LogPos) {
-        if self.is_over_quota()
-            && let Some(usage) = self.usage().await
-        {
-            let state = &mut *self.0.state.borrow_mut();
-            let deleted = new_start.min(state.committed.end).0.saturating_sub(state.committed.start.0);
-            let before = state.reserve.expected_usage.unwrap_or(usage);
-            (state.reserve.expected_usage, state.reserve.attempts) = (Some(before - deleted.min(before) / 2), 0);
-        }
-    }
-
-    /// Deletes the database of a drained store, and writes its remaining values to a new one. Chromium frees small
-    /// deleted values only as later writes compact its files, which never happens over the quota.
-    async fn rebuild(&self, conn: &Connection) -> Result<(), StorageError> {
-        let Location::IndexedDb(name) = &self.0.location else { return Ok(()) };
-        // A crash between the two databases must lose no message.
-        if !super::kept::list(conn).await?.is_empty() {
-            return Ok(());
-        }
-        let mut values = Vec::new();
-        for space in SPACES {
-            // The pages of the deduplication window refer to deleted records.
-            for key in conn.keys(space).await?.into_iter().filter(|key| space != TABLES || key.is_string()) {
-                values.extend(conn.get(space, key.clone()).await?.map(|value| (space, key, value)));
-            }
-        }
-        let stored = conn.get(TABLES, HEADER_KEY.into()).await?;
-        let header = {
-            let state = self.0.state.borrow();
-            if state.failed.is_some() || state.fence.other_writer(stored.as_deref()).is_some() {
-                return Ok(());
-            }
-            state.committed
-        };
-        values.push((TABLES, HEADER_KEY.into(), header.encode()));
-        conn.close();
-        idb::erase(name).await?;
-        while self.0.state.borrow().failed.is_none() {
-            match self.restore(&values, header).await {
-                Err(StorageError::Full) => TimeoutFuture::new(RELEASE_MS).await,
-                result => return result,
-            }
-        }
-        Ok(())
-    }
-
-    /// Writes `values` to a new database, unless another writer has created a store there.
-    async fn restore(&self, values: &[(&str, JsValue, Vec<u8>)], header: StoreHeader) -> Result<(), StorageError> {
-        let Some(conn) = self.0.location.connect(self.disconnect_handler()).await? else { return Ok(()) };
-        let tx = conn.begin_write(true)?;
-        if tx.get(TABLES, HEADER_KEY.into())?.await?.is_none() {
-            values.iter().try_for_each(|(space, key, value)| tx.put(space, key, value))?;
-            tx.complete().await?;
-            let mut state = self.0.state.borrow_mut();
-            (state.conn, state.fence) = (Some(Rc::new(conn)), Fence::Claimed(header));
-        }
-        Ok(())
     }
 }
 

@@ -163,6 +163,15 @@ impl IdbConnection {
         let pairs = keys.await?.into_iter().zip(values.await?);
         Ok(pairs.map(|(key, value)| (chunk_position(&key), Uint8Array::new(&value).to_vec())).collect())
     }
+
+    /// Looks up a key `count` times in one transaction.
+    pub(super) async fn look_up(&self, store: &str, key: &JsValue, count: u32) -> Result<(), StorageError> {
+        let store = self.read(store)?;
+        for _ in 1..count {
+            store.get(key.clone())?;
+        }
+        Ok(store.get(key.clone())?.await.map(drop)?)
+    }
 }
 
 impl Drop for IdbConnection {

@@ -15,6 +15,7 @@
 pub(crate) mod archive;
 pub(crate) mod backend;
 mod capacity;
+mod compaction;
 mod full;
 pub(crate) mod idb;
 mod kept;
@@ -34,6 +35,7 @@ use std::sync::Arc;
 use gloo_timers::future::TimeoutFuture;
 use skylark_core::ids::LogPos;
 use skylark_core::ordered::OrdMap;
+use skylark_core::time::Instant;
 use skylark_store::chunks::{ChunkSlice, Chunks, StoreHeader};
 use skylark_store::trim::first_retained;
 use skylark_store::{
@@ -42,6 +44,7 @@ use skylark_store::{
 };
 use wasm_bindgen_futures::spawn_local;
 
+use crate::driver::now;
 use crate::events::{Listener, StoreEvent};
 use crate::store::load::LoadChain;
 use crate::store::storage::{Connection, Location, StorageError, TABLES};
@@ -51,6 +54,9 @@ use crate::store::write_batch::{Fence, HEADER_KEY, PAGE_UNITS, WriteBatch, write
 const RECONNECT_DELAY_MS: u32 = 200;
 /// Maximum number of retries after connection errors before the store fails.
 const MAX_RETRIES: u32 = 25;
+/// Each write stores its whole chunk again, up to 16 KiB. A write that follows a pause of this many ms therefore extends
+/// only a chunk below this many bytes. Frequent writes extend larger ones, because merging small chunks takes longer.
+const SLOW_WRITE: (u64, usize) = (100, 1 << 10);
 
 /// A handle to a persistent store. Clones share the same state.
 #[derive(Clone)]
@@ -60,6 +66,8 @@ struct Inner {
     location: Location,
     /// Whether every transaction waits until its data is on disk.
     strict: bool,
+    /// Whether the broker flushes every log write. A strict write then saves the flush a transaction of its own.
+    flushes_writes: bool,
     is_replicated: bool,
     state: RefCell<State>,
     listener: Listener,
@@ -77,6 +85,7 @@ struct State {
     /// The log position up to which this writer has saved the deduplication window.
     window_end: LogPos,
     chunks: Chunks,
+    last_write_at: Instant,
     /// The timer log and wheel. They are not persisted, but rebuilt from the commit log when the store is opened.
     timer: timer::MemoryTimerFiles,
     pending: WriteBatch,
@@ -105,6 +114,7 @@ struct FatalError {
 impl PersistentStore {
     pub(crate) fn new(
         open::StoreOptions { location, strict, is_replicated, .. }: open::StoreOptions,
+        flushes_writes: bool,
         conn: Connection,
         (header, fence): (StoreHeader, Fence),
         chunks: Chunks,
@@ -118,18 +128,23 @@ impl PersistentStore {
             reserve: full::Reserve::default(),
             window_end: LogPos(0),
             chunks,
+            last_write_at: Instant(0),
             timer: timer::MemoryTimerFiles::default(),
             pending: WriteBatch::default(),
             running: false,
             durable: true,
-            capacity_end: header.end.plus(capacity::BYTES_WHEN_FULL),
+            capacity_end: header.end,
             quota_low: false,
             quota_exceeded: matches!(fence, Fence::Unclaimed(_)),
             failed: None,
             on_complete: None,
             load_chain: None,
         };
-        Self(Rc::new(Inner { location, strict, is_replicated, state: RefCell::new(state), listener }))
+        let state = RefCell::new(state);
+        let store = Self(Rc::new(Inner { location, strict, flushes_writes, is_replicated, state, listener }));
+        let capacity_end = store.end_when_full(&store.0.state.borrow());
+        store.0.state.borrow_mut().capacity_end = capacity_end;
+        store
     }
 
     /// Sets the callback for completed requests. The store's state is not borrowed during the callback, so the callback
@@ -241,7 +256,14 @@ impl PersistentStore {
             }
             StoreRequest::Write { at, bytes, .. } => {
                 state.header.end = at.plus(bytes.len() as u64);
+                state.pending.strict |= self.0.flushes_writes;
+                let ((pause_ms, max_len), now) = (SLOW_WRITE, now().mono);
+                let is_slow = now.ms_since(mem::replace(&mut state.last_write_at, now)) >= pause_ms;
+                // A chunk that has another reference is not extended.
+                let last = state.chunks.key_of(at).and_then(|key| state.chunks.chunk(key));
+                let _sealed = last.filter(|chunk| is_slow && chunk.len() >= max_len && !self.is_sqlite());
                 let (edit, buffer) = state.chunks.write(at, bytes);
+                state.skip_padding();
                 let chunk = state.chunks.chunk(edit.put);
                 state.pending.puts.extend(chunk.map(|chunk| (edit.put, chunk)));
                 for deleted in edit.deleted {
@@ -339,6 +361,7 @@ impl PersistentStore {
                 Ok(None) => {
                     self.update_quota_state(|state| {
                         state.quota_exceeded = false;
+                        state.reserve.on_committed(batch);
                         (state.committed, state.fence) = (header, Fence::Claimed(header));
                     });
                     self.shrink_capacity();
@@ -360,9 +383,6 @@ impl PersistentStore {
     /// Returns the connection, reconnecting if necessary. After reconnecting, checks that the store has not
     /// been deleted, and that no other browser tab has become its owner.
     async fn connection(&self) -> Result<Rc<Connection>, FatalError> {
-        while self.0.state.borrow().reserve.is_rebuilding {
-            TimeoutFuture::new(RECONNECT_DELAY_MS).await;
-        }
         for _ in 0..MAX_RETRIES {
             let fence = {
                 let state = self.0.state.borrow();
@@ -456,7 +476,6 @@ impl PersistentStore {
                 Err(reason) => return self.report_completion(StoreCompletion::SegmentsDeleted { result: Err(reason) }),
             }
         }
-        self.expect_free_space(new_start).await;
         {
             let mut state = self.0.state.borrow_mut();
             state.chunks.trim(new_start);
@@ -497,7 +516,7 @@ impl Store for PersistentStore {
 
     fn is_over_quota(&self) -> bool {
         let state = self.0.state.borrow();
-        (state.quota_exceeded || state.is_nearly_full()) && !self.is_sqlite() && !self.0.is_replicated
+        (state.quota_exceeded || state.is_nearly_full()) && self.has_quota_retention()
     }
 
     fn full_message(&self) -> &'static str {

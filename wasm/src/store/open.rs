@@ -15,7 +15,6 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use gloo_timers::future::TimeoutFuture;
 use js_sys::Math;
 use skylark_core::config::BrokerConfig;
 use skylark_core::ids::LogPos;
@@ -37,15 +36,12 @@ use crate::store::storage::{Connection, LOG, Location, QUEUES, StorageError, TAB
 use crate::store::write_batch::{
     Fence, HEADER_KEY, PAGE_UNITS, page_key, parse_page_key, read_units, to_store_error, truncate_log, write_units,
 };
-use crate::store::{PersistentStore, full, light, window};
+use crate::store::{PersistentStore, compaction, full, light, window};
 
 /// Default size of a log segment in bytes. Retention deletes whole segments.
 pub(crate) const SEGMENT: u64 = 16 << 20;
 /// Interval between recovery progress events, in milliseconds.
 const PROGRESS_INTERVAL_MS: i64 = 100;
-
-/// The number of times that the creation of a store waits for the browser to free an erased one.
-const MAX_RELEASE_WAITS: u32 = 3;
 
 /// An opened store with its recovered state and tables.
 pub(crate) struct OpenedStore {
@@ -80,16 +76,9 @@ pub(crate) async fn open(
     let location = &options.location;
     let failed = |error| location.open_error(error);
     let newer_version = |UnsupportedVersion(version)| location.newer_version_error(Some(version));
-    let mut waits = 0;
-    let (conn, slot, (mut header, fence)) = loop {
-        let (conn, slot) = connect(location).await?;
-        match claim(&conn, options.segment).await {
-            Err(StorageError::Full) if config.in_browser && waits < MAX_RELEASE_WAITS => drop(conn),
-            result => break (conn, slot, result.map_err(failed)?.map_err(newer_version)?),
-        }
-        waits += 1;
-        TimeoutFuture::new(full::RELEASE_MS).await;
-    };
+    let (conn, slot) = connect(location).await?;
+    let claimed = compaction::retry_if_full(&conn, async || claim(&conn, options.segment).await).await;
+    let (mut header, fence) = claimed.map_err(failed)?.map_err(newer_version)?;
     if options.canary.is_some_and(|previous| previous != header.incarnation) {
         listener.emit(&StoreEvent::Cleared);
     }
@@ -111,7 +100,7 @@ pub(crate) async fn open(
     recovered.queues.kept.limit_cache(options.resident_bytes as usize);
     let chunks = Chunks::restore(options.resident_bytes, header.start, &keys, recovered.end);
     let header = StoreHeader { end: recovered.end, light: header.light || recovered.light.is_used(), ..header };
-    let store = PersistentStore::new(options, conn, (header, fence), chunks, listener);
+    let store = PersistentStore::new(options, config.acks_after_flush(), conn, (header, fence), chunks, listener);
     *slot.borrow_mut() = Some(Box::new(store.disconnect_handler()));
     store.open_reserve(has_reserve).await;
     report_corruption(&store, &recovered);

@@ -69,7 +69,7 @@ const RULES: &[(&str, &str)] = &[
     ("wasm/npm/src/up/", "web:up web:web-apps"),
     ("wasm/npm/test/", "wasm"),
     ("wasm/npm/README.md", "wasm:docs"),
-    ("wasm/", "unit:skylark-wasm wasm variants api-docs npm web:tab web:kept web:only-copy web:outbox"),
+    ("wasm/", "unit:skylark-wasm wasm variants api-docs npm web:tab web:kept web:only-copy web:full-store web:outbox"),
     ("www/src/views/access/", "page web:user-access web:users"),
     ("www/src/views/edges/", "page web:map"),
     ("www/src/ui/diagram/", "page web:lab web:map"),

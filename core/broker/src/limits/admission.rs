@@ -17,7 +17,7 @@ use crate::limits::state::{Blocker, Claim};
 use crate::log::AppendError;
 use crate::machine::not_master;
 use crate::produce::types::{PutError, STORE_FAILED, unavailable};
-use crate::tables::topics::DLQ;
+use crate::tables::topics::{DLQ, RETRY};
 
 /// An upper bound on the bytes of a record besides its body and the producer's properties, unless its names are
 /// unusually long.
@@ -25,6 +25,8 @@ pub(crate) const RECORD_OVERHEAD: usize = 512;
 /// Preallocated log space that sends leave unused while a hold exists, in bytes. If another program fills the disk, a
 /// bridge can still write the lane markers that it needs to start, and a Raft leader can still record commits.
 const RESERVED_BYTES: usize = 64 << 10;
+/// The same in a store over a browser's quota, where it also takes retries, dead letters and copies of deferred messages.
+pub(crate) const QUOTA_RESERVED_BYTES: usize = 192 << 10;
 /// Maximum number of topics for which the broker lists a paused bridge.
 const MAX_PAUSED_TOPICS: usize = 64;
 
@@ -86,14 +88,19 @@ impl<S: Store> Broker<S> {
         } else if bridge.is_some() && !self.log.admit_bridged(len) {
             self.make_space(send, len, Shortage::BridgeSpace)?;
         }
+        let is_over_quota = self.log.store().is_over_quota();
+        // A consumer commits a failed message only after it has sent the retry or the dead letter.
+        if is_over_quota && (send.topic.starts_with(RETRY) || send.topic.starts_with(DLQ)) {
+            return Ok(());
+        }
         // The deliveries that free space need what is left of the preallocated log.
         if self.retention.is_blocked_by_deferred() && self.log.is_storage_full() {
             return Err(self.refuse_send(send, Shortage::Storage("")));
         }
-        if !self.has_holds() && !self.log.store().is_over_quota() {
+        if !self.has_holds() && !is_over_quota {
             return Ok(());
         }
-        match self.log.check_reserve(len + RESERVED_BYTES) {
+        match self.log.check_reserve(len + if is_over_quota { QUOTA_RESERVED_BYTES } else { RESERVED_BYTES }) {
             Err(AppendError::Full(reason)) => Err(self.refuse_send(send, Shortage::Storage(reason))),
             other => Ok(other?),
         }

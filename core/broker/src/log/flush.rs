@@ -20,8 +20,11 @@ const UNITS_MS: u64 = 1000;
 const UNITS_BATCH: usize = 64 << 10;
 /// The time in ms, and the log growth in bytes, after which a checkpoint is due.
 const CHECKPOINT_INTERVAL: (u64, u64) = (60_000, 256 << 20);
-/// The same in a browser, where every page load is a recovery from the last checkpoint.
-const BROWSER_CHECKPOINT_INTERVAL: (u64, u64) = (2000, 4 << 20);
+/// The same in a browser, where every page load is a recovery from the last checkpoint. ConsumeQueue entries are saved only
+/// with a checkpoint there, because each save rewrites whole pages.
+const BROWSER_CHECKPOINT_INTERVAL: (u64, u64) = (30_000, 4 << 20);
+/// In a browser, a checkpoint is due within this many ms once the log has grown by this many bytes.
+const BROWSER_EARLY_CHECKPOINT: (u64, u64) = (2000, 256 << 10);
 
 /// Tracks log flushes, ConsumeQueue writes and checkpoint writes: which are in flight, and when each is next due.
 #[derive(Debug)]
@@ -43,6 +46,7 @@ pub struct FlushState {
     checkpoint_due: Instant,
     checkpoint_ms: u64,
     checkpoint_bytes: u64,
+    in_browser: bool,
     /// According to the last durable checkpoint, all records before this log position have their ConsumeQueue entries
     /// on disk.
     pub checkpointed: LogPos,
@@ -80,6 +84,7 @@ impl FlushState {
             checkpoint_due: now.mono.plus_ms(if checkpointed < checkpoint.queues { 0 } else { checkpoint_ms }),
             checkpoint_ms,
             checkpoint_bytes,
+            in_browser: config.in_browser,
             checkpointed,
             corruption_changed: false,
             rebuild: false,
@@ -163,6 +168,10 @@ impl<S: Store, A> Log<S, A> {
             return None;
         }
         self.flush.retry_at = None;
+        let (early_ms, early_bytes) = BROWSER_EARLY_CHECKPOINT;
+        if self.flush.in_browser && self.visible() >= self.flush.checkpointed.plus(early_bytes) {
+            self.flush.checkpoint_due = self.flush.checkpoint_due.min(now.plus_ms(early_ms));
+        }
         let is_writing = self.flush.writing_units || self.flush.writing_checkpoint.is_some();
         if !is_writing
             && self.light.needs_checkpoint()
@@ -174,7 +183,8 @@ impl<S: Store, A> Log<S, A> {
         }
         let unsaved = self.queues.unsaved().max(self.light.unsaved());
         if unsaved > 0 && self.flush.units_due.is_none() {
-            self.flush.units_due = Some(now.plus_ms(UNITS_MS));
+            self.flush.units_due =
+                Some(now.plus_ms(if self.flush.in_browser { self.flush.checkpoint_ms } else { UNITS_MS }));
         }
         // A checkpoint requires a saved ConsumeQueue entry for every record that it covers. Every flushed record
         // already has an entry, in memory or on disk. So once the in-memory entries are saved, a checkpoint can cover
@@ -253,6 +263,16 @@ impl<S: Store, A> Log<S, A> {
                 self.request_checkpoint(now);
             }
         }
+    }
+
+    /// Returns whether a checkpoint covers the visible records below `end`, and otherwise requests one.
+    pub fn ensure_checkpoint(&mut self, now: Now, end: LogPos) -> bool {
+        let is_covered = self.flush.checkpointed >= end.min(self.visible());
+        if !is_covered {
+            self.request_flush(self.visible());
+            self.request_checkpoint(now);
+        }
+        is_covered
     }
 
     /// Makes the next checkpoint due immediately.

@@ -27,6 +27,11 @@ impl<S: Store, A> Log<S, A> {
         if is_complete && self.store.is_over_quota() { segment_end } else { self.visible() }
     }
 
+    /// Returns whether the newest segment is too small to be worth copying its deferred messages.
+    pub fn is_newest_segment_small(&self) -> bool {
+        self.end().0 % self.segment_size() < MIN_DELETED_BYTES
+    }
+
     /// Ends the newest segment before its deletion. The filler needs no space, because it is deleted too.
     pub fn end_newest_segment(&mut self) {
         self.retention.ended_at = Some(self.end());

@@ -7,7 +7,7 @@
 //!
 //! Invariants (DUR-8):
 //! - Only segments that the last durable checkpoint covers are deleted, because their ConsumeQueue entries cannot be
-//!   rebuilt afterward. A store over its quota cannot wait for that, and saves the entries after the deletion.
+//!   rebuilt afterward. If a store over its quota has no space for one, it saves the entries after the deletion.
 //! - A queue's minimum offset advances only after the store has reported the new minimum for a completed deletion.
 
 use super::Log;

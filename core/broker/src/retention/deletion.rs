@@ -29,6 +29,8 @@ const RENEW_TIMEOUT_MS: u64 = 5000;
 /// Maximum time that a deletion waits for commits and deliveries to become durable, in ms. A Raft leader with a full
 /// disk, for example, can commit nothing until the deletion is done.
 const SAVE_TIMEOUT_MS: u64 = 3000;
+/// The same in a store over its quota, where the browser may still be freeing the previous segment.
+const QUOTA_SAVE_TIMEOUT_MS: u64 = 8000;
 /// Minimum interval between history events about dropped messages, in ms, so that they do not evict all other events.
 const DROP_EVENT_INTERVAL_MS: u64 = 600_000;
 
@@ -183,8 +185,13 @@ impl<S: Store> Broker<S> {
                 None => Next::Wait(Stage::Renewing),
             },
             Stage::Saving { log_end, tables } => {
-                // A full disk may be unable to save the tables before the deletion has freed space.
-                let are_saved = self.writer.are_saved(&tables) || self.writer.is_backing_off(now.mono);
+                let are_saved = if self.log.store().is_over_quota() {
+                    // After a deletion, a browser may refuse all writes for seconds. A reload must still find the offsets.
+                    self.log.ensure_checkpoint(now, run.limit) && self.writer.are_saved(&tables)
+                } else {
+                    // A full disk may be unable to save the tables before the deletion has freed space.
+                    self.writer.are_saved(&tables) || self.writer.is_backing_off(now.mono)
+                };
                 let is_durable = self.durable_offset() >= log_end;
                 if !(is_due || are_saved && is_durable) {
                     return Next::Wait(Stage::Saving { log_end, tables });
@@ -310,14 +317,17 @@ impl<S: Store> Broker<S> {
         // After a crash, a saved offset below the start of its queue would look like a loss of messages. A Raft node
         // has the commits in its log.
         self.sync_table_versions();
-        let tables = self.writer.save_now(if self.is_raft_node() || !self.has_holds() {
+        let is_over_quota = self.log.store().is_over_quota();
+        let saves_offsets = self.has_holds() || is_over_quota;
+        let tables = self.writer.save_now(if self.is_raft_node() || !saves_offsets {
             &[Table::Losses]
         } else {
             &[Table::Losses, Table::ConsumerOffsets]
         });
         let log_end = if self.has_holds() || self.undurable_copy(run).is_some() { self.log.end() } else { markers_end };
         self.log.request_flush(log_end);
-        self.retention.deadline = Some(now.mono.plus_ms(SAVE_TIMEOUT_MS));
+        let timeout = if is_over_quota { QUOTA_SAVE_TIMEOUT_MS } else { SAVE_TIMEOUT_MS };
+        self.retention.deadline = Some(now.mono.plus_ms(timeout));
         Stage::Saving { log_end, tables }
     }
 

@@ -8,6 +8,7 @@
 //! | A topic's retention | Its records are copied out of the segments, unless they yield to a shortage of space (`plan`, `space`, `keep`) |
 //! | A hold | Its uncommitted messages are copied too, or else limit the deletion (`limits::holds`) |
 //! | Any other group's uncommitted messages | Yield to age and, with `cleanFileForciblyEnable`, to the disk (in a browser, only to its reported usage), to producers and to the bridges of other topics (`limits::bridges`) |
+//! | Unread dead letters in a store over a browser's quota | They are copied like a hold's messages (`plan`) |
 //! | Bridged messages that no one has read | The same, in a topic without a group |
 //! | A durable lane | It is renewed first |
 //!

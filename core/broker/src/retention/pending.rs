@@ -110,7 +110,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Carries a deferred message forward, unless it is finished. `due` is the due time of a delay-level message.
-    fn release_deferred(&mut self, now: Now, run: &Run, record: &Record<'_>, due: i64) -> Outcome {
+    fn release_deferred(&mut self, now: Now, run: &mut Run, record: &Record<'_>, due: i64) -> Outcome {
         if !self.is_slave() && self.is_for_deleted_topic(record) {
             return Outcome::Released;
         }
@@ -144,6 +144,17 @@ impl<S: Store> Broker<S> {
         }
         if !is_ready || self.log.end() > self.log.visible().plus(MAX_INVISIBLE_BYTES) {
             return Outcome::Busy;
+        }
+        // A store over its quota also deletes its newest segment, so the copy must go to the next one.
+        if run.limit > self.log.end() {
+            if !self.log.is_newest_segment_small() {
+                self.log.end_newest_segment();
+                return Outcome::Busy;
+            }
+            run.limit = self.segment_start(self.log.end());
+            if record.position >= run.limit {
+                return Outcome::Kept;
+            }
         }
         let (end, (pass_start, carried)) = (self.log.end(), self.retention.carried);
         if record.position >= pass_start {

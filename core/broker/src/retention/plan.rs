@@ -12,6 +12,7 @@ use skylark_core::record::TIMER_TOPIC;
 use skylark_core::record::delay::SCHEDULE_TOPIC;
 use skylark_core::retention::Reason;
 use skylark_core::topic_attributes::Retention;
+use skylark_core::wire::names::is_system_group;
 use skylark_store::Store;
 use skylark_store::kept::{Part, queue_name};
 
@@ -21,6 +22,7 @@ use super::shares::{NOTHING, Previous, Share};
 use super::space::{History, Space};
 use crate::Broker;
 use crate::consume::source::Source;
+use crate::tables::topics::DLQ;
 use crate::topics::retention::Retentions;
 
 /// A queue whose oldest claimed record the plan has yet to find.
@@ -120,7 +122,29 @@ impl<S: Store> Broker<S> {
                 }
             }
         }
+        if self.config.in_browser {
+            self.hold_dead_letters(run, &mut probes);
+        }
         probes
+    }
+
+    /// Holds the unread dead letters of a store over its quota, and later their parts until those expire. Unread messages
+    /// do not yield to a quota, so one dead letter would otherwise keep all later segments.
+    fn hold_dead_letters(&self, run: &mut Run, probes: &mut Vec<Probe>) {
+        let (kept, is_over_quota) = (self.log.kept(), self.log.store().is_over_quota());
+        let cutoff = self.now.wall.0.saturating_sub(self.default_retention_ms());
+        for topic in self.tables.topics.iter().map(|topic| &*topic.name).filter(|name| name.starts_with(DLQ)) {
+            let oldest = kept.parts_of(topic).find(|part| part.newest.0 >= cutoff).map(|part| part.id.from);
+            let Some(start) = is_over_quota.then_some(LogPos(0)).or(oldest) else { continue };
+            run.shares.entry(topic.into()).or_insert(Share { floor: NOTHING, ..Share::default() });
+            for (source, end) in self.held_queues(topic) {
+                let groups = self.tables.offsets.groups_of_topic(topic).filter(|group| !is_system_group(group));
+                let unread = groups.map(|group| self.claimed_from(group, &source)).min();
+                let unread = unread.unwrap_or_else(|| self.claimed_from("", &source));
+                let from = unread.max(kept.offset_before(&queue_name(topic, source.queue_id()), start));
+                probes.push(Probe { topic: topic.into(), source, held: Some((from, end)) });
+            }
+        }
     }
 
     /// Returns the end of a topic's parts if every group has committed them.

@@ -19,6 +19,7 @@ use super::{Head, Run, Stage};
 use crate::Broker;
 use crate::consume::source::Source;
 use crate::deferred::HOLDING_TOPICS;
+use crate::limits::admission::QUOTA_RESERVED_BYTES;
 use crate::limits::state::{Blocker, Claim, Obstacle};
 use crate::log::PlannedDeletion;
 use crate::tables::offsets::light::Backlog;
@@ -300,7 +301,16 @@ impl<S: Store> Broker<S> {
             };
             let droppable = if claim.is_hold { run.droppable } else { unheld }.max(run.old_start);
             let survives = run.is_mirrored || unit.is_some_and(|unit| unit.at >= share.floor);
-            let is_blocking = claim.is_hold && run.shares.get(&claim.topic).is_some_and(|share| share.is_blocking);
+            // The copy of a few dead letters is retried, because a browser frees its space late.
+            let is_too_large = |share: &Share| {
+                self.log.store().is_over_quota()
+                    && self.retention.missing_bytes > 0
+                    && share.due > QUOTA_RESERVED_BYTES as u64
+            };
+            let is_blocking = run
+                .shares
+                .get(&claim.topic)
+                .is_some_and(|share| share.is_blocking && (claim.is_hold || is_too_large(share)));
             let is_obstacle = is_blocking || !survives && share.floor > run.old_start;
             let bridge = match unit.filter(|unit| is_obstacle && unit.at.max(droppable) < run.plan.for_cap) {
                 Some(_) if claim.is_hold => Some(String::new()),

@@ -16,6 +16,9 @@ use skylark_store::{Store, Table};
 
 /// Minimum interval between two writes of the commit index to `replica.json`, in ms.
 const RECORD_INTERVAL_MS: u64 = 1000;
+/// The same in a browser. The log and `replica.json` share one transactional database there, whose header records the
+/// end of the log, so recovery reports a lost tail as corrupt.
+const BROWSER_RECORD_INTERVAL_MS: u64 = 30_000;
 
 /// The check for lost entries, which runs once after each restart.
 pub enum LogCheck {
@@ -71,7 +74,8 @@ impl<S: Store> RaftContext<'_, S> {
         }
         let committed = |entries: &RaftStorage| Some((entries.get(entries.commit_index)?.term, entries.commit_index));
         if let Some(entry) = node.entries().and_then(committed).filter(|entry| *entry > node.meta.min_vote_entry) {
-            (node.meta.min_vote_entry, node.record_commit_at) = (entry, now.plus_ms(RECORD_INTERVAL_MS));
+            let interval = if self.config.in_browser { BROWSER_RECORD_INTERVAL_MS } else { RECORD_INTERVAL_MS };
+            (node.meta.min_vote_entry, node.record_commit_at) = (entry, now.plus_ms(interval));
             writer.mark_changed(Table::Replica);
             node.commit_record_version = Some(writer.version(Table::Replica));
         }
