@@ -80,6 +80,8 @@ export interface Monitor {
 }
 
 const POLL_MS = 2_000;
+/** A diagnosis is the costliest poll, and the demo's brokers share the page's CPU. A change of state still starts one at once. */
+const HEALTHY_DEMO_DIAGNOSIS_MS = 10_000;
 const EDGES_POLL_MS = 5_000;
 /** Each broker sends about 600 bytes per edge, so this pause per report limits the traffic to about 150 kB/s. */
 const PAUSE_PER_REPORT_MS = 4;
@@ -182,8 +184,11 @@ export function createMonitor(session: Session): Monitor {
           if (!signal.aborted) setFindings([unreadable("unchecked", describe(error))]);
         }
       };
-      const diagnosisInterval = (): number =>
-        Math.max(POLL_MS, PAUSE_PER_TOPIC_MS * (brokerState()?.topics.length ?? 0));
+      const diagnosisInterval = (): number => {
+        const isHealthyDemo = session.choice() === "tab" && findings()?.every(({ severity }) => severity === "info");
+        const minimum = isHealthyDemo ? HEALTHY_DEMO_DIAGNOSIS_MS : POLL_MS;
+        return Math.max(minimum, PAUSE_PER_TOPIC_MS * (brokerState()?.topics.length ?? 0));
+      };
       const edgesInterval = (): number =>
         Math.max(EDGES_POLL_MS, PAUSE_PER_REPORT_MS * (edges() ?? []).flatMap(({ brokers }) => brokers).length);
       const watched = (task: () => Promise<void>) => async (): Promise<void> => {
@@ -217,9 +222,13 @@ export function createMonitor(session: Session): Monitor {
     brokerState()?.departed.filter(({ address, at }) => !dismissed().includes(`${address}@${at}`)) ?? [];
   const sets = createMemo(() => replicaSets(brokerState()?.readings ?? [], departed()));
   const nodes = createMemo(() => sets().flatMap((set) => set.nodes));
-  // The issues must not trail the states of brokers and bridges, which the same views show.
+  // The issues must not trail the states of brokers, bridges and groups, which the same views show.
   const states = createMemo(() =>
-    [...nodes().map(({ role, state }) => role + state), ...bridges().map((one) => worstTopic(one)?.state)].join(),
+    [
+      ...nodes().map(({ role, state }) => role + state),
+      ...bridges().map((one) => worstTopic(one)?.state),
+      ...(session.choice() === "tab" ? (groupState()?.groups.map(({ diagnosis }) => diagnosis.cause) ?? []) : []),
+    ].join(),
   );
   createEffect(on(states, (_, previous) => void (previous && triggers.diagnosis?.())));
 
