@@ -172,6 +172,8 @@ const TARGETS: &[Target] = &[
     cost("welcome screen, a running cluster", "s", 9.0, 6.0),
     cost("editor, the code", "s", 4.0, 2.0),
     cost("editor, a Raft leader on the map", "s", 9.0, 6.0),
+    cost("Raft demo, CPU use", "% of a core", 9.0, 5.0),
+    cost("Raft demo, disk writes in ten minutes", "MB", 14.0, 7.0),
     Target { unit: "of IndexedDB puts", ..ratio("tab sends one at a time, relaxed", 0.7, 0.9) },
     Target { unit: "of IndexedDB puts", ..ratio("tab sends one at a time, strict", 0.7, 0.9) },
     cost("reopening 10,000 messages in a tab", "s", 0.5, 0.2),

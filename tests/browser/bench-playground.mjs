@@ -1,6 +1,7 @@
 // The figures of the playground and of a tab's store, for `cargo xtask bench browser`. Prints one JSON object per line,
 // with the median of the rounds.
 
+import { readdirSync, readFileSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import { gzipSync } from "node:zlib";
 import { serveSite } from "./site-support.mjs";
@@ -11,6 +12,12 @@ const ROUNDS = Number(process.argv[2] ?? 3);
 const BYTES_PER_MS = 200;
 const ROUND_TRIP_MS = 150;
 const PACKET_BYTES = 8192;
+/** The demo compiles its modules and fills its caches in its first seconds. */
+const WARM_UP_MS = 10_000;
+/** A tab writes a checkpoint every 30 s. */
+const WINDOW_MS = 30_000;
+/** The unit of the CPU times in /proc. */
+const TICK_MS = 10;
 
 const samples = new Map();
 const record = (name, value) => samples.set(name, [...(samples.get(name) ?? []), value]);
@@ -64,6 +71,54 @@ async function measureFirstScreen() {
     }
   }
   await browser.close();
+  site.close();
+}
+
+/** Returns the CPU time and the bytes written to disk of the processes that this one has started, at any depth. */
+function browserUsage() {
+  const read = (pid, file) => {
+    try {
+      return readFileSync(`/proc/${pid}/${file}`, "utf8");
+    } catch {
+      // The process has exited.
+      return "";
+    }
+  };
+  const processes = readdirSync("/proc")
+    .filter(Number)
+    .map((pid) => ({ pid, stat: read(pid, "stat").split(") ").at(-1).split(" ") }));
+  const descendants = (parent) =>
+    processes.filter(({ stat }) => stat[1] === parent).flatMap((child) => [child, ...descendants(child.pid)]);
+  const total = { cpuMs: 0, bytes: 0 };
+  for (const { pid, stat } of descendants(String(process.pid))) {
+    // User and system time. Like `write_bytes`, they include the children that have exited.
+    for (const ticks of stat.slice(11, 15)) total.cpuMs += TICK_MS * Number(ticks);
+    total.bytes += Number(/^write_bytes: (\d+)/m.exec(read(pid, "io"))?.[1] ?? 0);
+  }
+  return total;
+}
+
+/** Measures the Raft demo while the first example sends one message a second. */
+async function measureRaftDemo() {
+  const [site, home] = [await serveSite(), folder()];
+  const context = await launchIn(home.path);
+  const page = await context.newPage();
+  await page.setViewportSize({ width: 1400, height: 900 });
+  await page.goto(`${site.url}#place=editor&mode=raft`);
+  await page.locator('[data-role="leader"]').first().waitFor();
+  await page.getByTestId("run").click();
+  await page
+    .getByText(/queue \d+: Hello at/)
+    .first()
+    .waitFor();
+  await pause(WARM_UP_MS);
+  const before = browserUsage();
+  await pause(WINDOW_MS);
+  const after = browserUsage();
+  record("Raft demo, CPU use", (100 * (after.cpuMs - before.cpuMs)) / WINDOW_MS);
+  record("Raft demo, disk writes in ten minutes", ((after.bytes - before.bytes) / 1e6) * (600_000 / WINDOW_MS));
+  await context.close();
+  home.remove();
   site.close();
 }
 
@@ -129,6 +184,7 @@ async function measureStore(files) {
 await measureFirstScreen();
 const files = await servePackage();
 for (let round = 0; round < ROUNDS; round++) await measureStore(files);
+for (let round = 0; round < ROUNDS; round++) await measureRaftDemo();
 for (const [name, values] of samples) {
   console.log(JSON.stringify({ name, value: values.sort((a, b) => a - b)[values.length >> 1] }));
 }
