@@ -7,7 +7,7 @@ import { isAuthenticationError } from "../connection/server.ts";
 import { repeat } from "../poll.ts";
 import { describe, describeFailures, type Session } from "../session.ts";
 import { mergeBridges, worstTopic } from "./bridges.ts";
-import { type BrokerNode, type ReplicaSet, replicaSets } from "./brokers.ts";
+import { type BrokerNode, type ReplicaSet, replicaSets, unresponsiveSince } from "./brokers.ts";
 import { type BrokerState, Collector, type GroupState } from "./collector.ts";
 import { addRates, type EdgeSummary } from "./edges.ts";
 import type { ClusterEvent } from "./events.ts";
@@ -125,6 +125,8 @@ export function createMonitor(session: Session): Monitor {
       setRefusal("");
     }),
   );
+  // A new token or user can change the route to the brokers.
+  createEffect(() => session.status().kind === "connecting" && collector().forgetAnswers());
   createEffect(
     on([session.client, collector], ([client, current]) => {
       if (client === null) return;
@@ -235,7 +237,12 @@ export function createMonitor(session: Session): Monitor {
   const issues = createMemo(() => {
     const isDismissed = ({ kind, subject }: Problem): boolean =>
       kind === "slave-down" && departed().every(({ address }) => address !== subject);
-    const reported = findings()?.filter((one) => one.severity !== "info" && !isDismissed(one));
+    const isOutage = ({ kind, subject }: Problem): boolean =>
+      kind === "broker-unreachable" && nodes().some((node) => node.address === subject && unresponsiveSince(node));
+    const reported = findings()
+      ?.filter((one) => one.severity !== "info" && !isDismissed(one))
+      .map((one): Problem => (isOutage(one) ? { ...one, severity: "error" } : one))
+      .sort((a, b) => Number(b.severity === "error") - Number(a.severity === "error"));
     // A client of the demo cluster knows only one NameServer.
     const stopped = session.tab
       .nodes()
