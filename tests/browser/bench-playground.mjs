@@ -12,10 +12,12 @@ const ROUNDS = Number(process.argv[2] ?? 3);
 const BYTES_PER_MS = 200;
 const ROUND_TRIP_MS = 150;
 const PACKET_BYTES = 8192;
+/** A single round is the smoke test, which only checks that the measurements work. */
+const IS_SMOKE_TEST = ROUNDS === 1;
 /** The demo compiles its modules and fills its caches in its first seconds. */
-const WARM_UP_MS = 10_000;
+const WARM_UP_MS = IS_SMOKE_TEST ? 0 : 10_000;
 /** A tab writes a checkpoint every 30 s. */
-const WINDOW_MS = 30_000;
+const WINDOW_MS = IS_SMOKE_TEST ? 2000 : 30_000;
 /** The unit of the CPU times in /proc. */
 const TICK_MS = 10;
 
