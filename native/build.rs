@@ -1,9 +1,10 @@
 //! Build script: embeds the playground's files from the directory named by `SKYLARK_WWW`. Embeds nothing if the
-//! variable is not set. Also refuses to build the server for a 32-bit target.
+//! variable is not set. Also names the commit for `--version`, and refuses to build the server for a 32-bit target.
 
 use std::fmt::Write as _;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::{env, fs, io};
 
 #[path = "src/server/http/mime.rs"]
@@ -21,6 +22,7 @@ fn main() -> io::Result<()> {
         );
         return Ok(());
     }
+    println!("cargo::rustc-env=SKYLARK_COMMIT={}", commit().as_deref().unwrap_or("unknown commit"));
     let mut files = Vec::new();
     if let Some(dir) = env::var_os("SKYLARK_WWW").filter(|v| !v.is_empty()) {
         let dir = PathBuf::from(dir);
@@ -37,6 +39,22 @@ fn main() -> io::Result<()> {
     } else {
         write_assets(Path::new(""), &files)
     }
+}
+
+/// Returns the commit that is checked out, or `None` if these sources are not in a Git repository.
+fn commit() -> Option<String> {
+    let git = |args: &[&str]| {
+        let output = Command::new("git").args(args).output().ok().filter(|output| output.status.success())?;
+        Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    };
+    git(&["ls-files", "--error-unmatch", "build.rs"])?;
+    // Every commit and checkout changes one of these. Cargo would take a missing file for a change in each build.
+    for name in ["HEAD", "logs/HEAD"] {
+        if let Some(path) = git(&["rev-parse", "--git-path", name]).filter(|path| Path::new(path).exists()) {
+            println!("cargo::rerun-if-changed={path}");
+        }
+    }
+    git(&["rev-parse", "--short=8", "HEAD"])
 }
 
 fn collect(dir: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {

@@ -5,4 +5,4 @@ namespace: skylark
 resources: [namesrv.yaml, broker.yaml]
 images:
   # Replace this with the image that you built and pushed.
-  - {name: skylark, newName: registry.example.org/skylark, newTag: 0.1.0}
+  - {name: skylark, newName: registry.example.org/skylark, newTag: 0.2.0}

@@ -1,7 +1,7 @@
 openapi: 3.1.0
 info:
   title: Skylark HTTP API
-  version: 0.1.0
+  version: 0.2.0
   description: Sends messages, streams them, and shares them among workers. An unknown or empty parameter is an error.
   license: { name: Apache-2.0, identifier: Apache-2.0 }
 externalDocs: { url: http.md }

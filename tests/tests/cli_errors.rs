@@ -185,3 +185,14 @@ fn no_server_at_address() {
     let text = expect_failure(Command::new(binary()).args(["produce", "--namesrv", &address, "t", "x"]));
     assert_contains(&text, &[&address, "check the address and that the server is running"]);
 }
+
+#[test]
+fn version_names_the_release_and_its_commit() {
+    let stdout = |command: &mut Command| String::from_utf8(command.output().expect("run").stdout).expect("UTF-8");
+    let version = stdout(Command::new(binary()).arg("--version"));
+    let commit = version.strip_prefix(concat!("skylark ", env!("CARGO_PKG_VERSION"), " (")).expect(&version);
+    let commit = commit.strip_suffix(")\n").expect(&version);
+    let has_git = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.git")).exists();
+    let kind = has_git.then(|| stdout(Command::new("git").args(["cat-file", "-t", commit])));
+    assert_eq!(kind.as_deref().unwrap_or(commit), if has_git { "commit\n" } else { "unknown commit" });
+}

@@ -32,7 +32,7 @@ pub(crate) struct Args {
 
 /// Build the npm package and write its tarball to target/npm.
 #[derive(clap::Args)]
-#[command(after_help = "Example: cargo xtask pack && npm install ./target/npm/skylark-mq-0.1.0.tgz")]
+#[command(after_help = "Example: cargo xtask pack && npm install ./target/npm/skylark-mq-VERSION.tgz")]
 pub(crate) struct PackArgs {}
 
 /// The kind of build of the wasm modules.

@@ -28,9 +28,11 @@ use skylark_tools::eprint_line;
 use skylark_tools::terminal::{CommandError, check_stdout, escape, hints, output};
 use tracing::level_filters::LevelFilter;
 
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("SKYLARK_COMMIT"), ")");
+
 /// RocketMQ for the web and the edge: NameServer, broker, producer and consumer in one small binary.
 #[derive(Debug, Parser)]
-#[command(name = "skylark", version, arg_required_else_help = true, max_term_width = 100)]
+#[command(name = "skylark", version = VERSION, arg_required_else_help = true, max_term_width = 100)]
 #[command(
     after_help = "Get started:         skylark up\nShow consumer lag:   skylark group list\nHelp for a command:  skylark up --help\nVerbose logging:     SKYLARK_LOG=info skylark up"
 )]

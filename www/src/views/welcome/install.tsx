@@ -23,7 +23,7 @@ export function InstallDialog(props: { readonly onClose: () => void }): JSX.Elem
         />
         <p>{words().npm}</p>
         <CodeBlock text="cargo xtask pack" />
-        <CodeBlock text="npm install PATH/target/npm/skylark-mq-0.1.0.tgz" />
+        <CodeBlock text="npm install PATH/target/npm/skylark-mq-0.2.0.tgz" />
       </div>
     </Dialog>
   );
