@@ -114,7 +114,7 @@ for (const locale of process.env.SKYLARK_SOAK ? ["en-US", "zh-CN"] : ["en-US"]) 
     }
     assert.equal(titles.size, LESSON_COUNT);
     // Only the last lesson leads back to the index.
-    await page.goto(page.url().replace(/[?&]lesson=[^&]+$/, ""));
+    await page.goto(page.url().replace(/&lesson=.*/, ""));
     await page.getByTestId("lessons").waitFor();
     await page.reload();
     await page.getByTestId("lessons").waitFor();
@@ -274,7 +274,7 @@ test("each question has its own title and exactly one correct answer", async () 
 
 test("a question links to its example, and the calculator maps a key to its queue", async () => {
   const { page, faults, close } = await open({ item: "q19" });
-  assert.equal(await page.getByTestId("open-example").getAttribute("href"), "#place=editor&example=order");
+  assert.equal(await page.getByTestId("open-example").getAttribute("href"), "#place=editor&example=order&mode=raft");
   const calculator = page.getByTestId("sharding");
   await calculator.getByLabel("Sharding key").fill("订单");
   assert.equal(await calculator.locator("output").innerText(), "This key maps to queue 3.");

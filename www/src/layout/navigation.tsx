@@ -79,12 +79,16 @@ export function firstPlace(host: Host | null): View {
   return host?.isDev ? "editor" : "learn";
 }
 
-export function PlaygroundLink(props: { readonly class?: string }): JSX.Element {
+export function PlaygroundLink(props: { readonly isButton?: boolean }): JSX.Element {
   const { session } = useCluster();
   return (
-    <a class={props.class} href={href({ place: firstPlace(session.host()) })} data-testid="open-playground">
+    <a
+      classList={{ button: props.isButton }}
+      href={href({ place: firstPlace(session.host()) })}
+      data-testid="open-playground"
+    >
       <FlaskConical size={17} />
-      {s().openPlayground}
+      {props.isButton ? s().openPlayground : s().playground}
     </a>
   );
 }

@@ -71,7 +71,7 @@ function TokenScreen(props: { readonly wasRefused: boolean }): JSX.Element {
             {s().signInAsUser}
           </button>
         </Show>
-        <PlaygroundLink class="button" />
+        <PlaygroundLink isButton />
       </div>
       <Show when={isSigningIn()}>
         <SignInDialog onClose={() => setSigningIn(false)} />
@@ -88,7 +88,7 @@ function SignInScreen(): JSX.Element {
         <button type="button" class="primary" data-testid="open-sign-in" onClick={() => setOpen(true)}>
           {s().signIn}
         </button>
-        <PlaygroundLink class="button" />
+        <PlaygroundLink isButton />
       </div>
       <Show when={isOpen()}>
         <SignInDialog onClose={() => setOpen(false)} />

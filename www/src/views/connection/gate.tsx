@@ -116,7 +116,7 @@ function DisconnectedScreen(props: { readonly status: Waiting }): JSX.Element {
       <div class="connection-alternatives">
         <Retry at={props.status.retryAt} />
         <Show when={canOfferDemo()}>
-          <PlaygroundLink class="button" />
+          <PlaygroundLink isButton />
         </Show>
         <Show when={session.choice() === "tab" && session.tab.wanted() !== false}>
           <button type="button" onClick={() => session.keep(false)}>

@@ -108,7 +108,7 @@ function GettingStarted(): JSX.Element {
         {s().sendFirst}
       </a>
       <Show when={session.choice() === "server"}>
-        <PlaygroundLink class="button" />
+        <PlaygroundLink isButton />
       </Show>
     </>
   );
