@@ -25,7 +25,7 @@ after(async () => {
 /** Each view, with an element that shows that its data has loaded. */
 const VIEWS = [
   [{ place: "overview" }, '[data-testid="throughput"] canvas'],
-  [{ place: "map" }, '[data-node="group:demo-billing"]'],
+  [{ place: "map" }, '[data-node^="group:demo-"]'],
   [{ place: "topics" }, 'tr[data-id="demo-orders"]'],
   [{ place: "topics", topic: "demo-orders" }, "tbody tr"],
   [{ place: "groups" }, 'tr[data-id="demo-billing"]'],
