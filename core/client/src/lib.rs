@@ -385,7 +385,7 @@ impl Client {
             Purpose::PopAcks(assign, serial) => self.on_pop_acks(now, assign, serial, false),
             Purpose::Progress { group, queue, version } => self.on_progress(now, group, &queue, version, Err(error)),
             Purpose::StartGroup { group, queue, version } => {
-                self.on_group_started(now, group, &queue.topic, version, 0)
+                self.on_group_started(now, group, &queue.topic, version, 0);
             }
             Purpose::Probe(topic) => self.refresh_route_throttled(now, &topic),
             Purpose::Notify | Purpose::GroupHeartbeat { .. } | Purpose::Unlock => {}

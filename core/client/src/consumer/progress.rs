@@ -21,6 +21,7 @@ use crate::connections::Urgency;
 use crate::error::{ClientError, no_broker};
 use crate::message::MessageQueue;
 use crate::timers::Timer;
+use crate::vec_map::VecSet;
 use crate::{Client, GroupId, Purpose, refused};
 
 impl Client {
@@ -84,7 +85,7 @@ impl Client {
         let Some(sub) = group.subs.get_mut(topic).filter(|sub| sub.progress == GroupProgress::New) else { return };
         // A broker's queues are adjacent and in order. A pop records its own start.
         let mut queues: Vec<MessageQueue> = Vec::new();
-        for queue in sub.initial_queues.iter().flat_map(|all| all.iter()).filter(|_| commits && sub.tail == 0) {
+        for queue in sub.initial_queues.iter().flat_map(VecSet::iter).filter(|_| commits && sub.tail == 0) {
             queues.pop_if(|last| last.broker == queue.broker);
             queues.push(queue.clone());
         }
