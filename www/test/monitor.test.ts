@@ -51,6 +51,7 @@ test("series sum all brokers, and end where every responding broker has a sample
   assert.deepEqual(history.times(60_000), [5_000]);
   assert.deepEqual(history.values("in:orders", [5_000]), [15]);
   assert.deepEqual(history.values("in", [5_000], "b"), [5]);
+  assert.deepEqual(history.times(60_000, "a"), [5_000, 10_000], "a broker's own rate does not wait for a dead one");
   history.advance("a", 10_000, 60_000);
   assert.deepEqual(history.times(60_000), [5_000, 10_000], "a dead broker must not freeze the charts");
 });

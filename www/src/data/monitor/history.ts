@@ -115,11 +115,15 @@ export class History {
     for (const [id, counter] of this.#counters) if (at - counter.at > RETENTION_MS) this.#counters.delete(id);
   }
 
-  /** Returns the ends of the intervals in the last `spanMs`, starting at the first that has a sample. */
-  times(spanMs: number): readonly number[] {
+  /**
+   * Returns the ends of the intervals in the last `spanMs`, starting at the first that has a sample. The intervals of one
+   * `broker` do not wait for the others, which may have just died.
+   */
+  times(spanMs: number, broker?: string): readonly number[] {
     const times: number[] = [];
     const tracks = [...this.#tracks.values()];
-    for (let at = this.#end - spanMs + INTERVAL_MS; at <= this.#end; at += INTERVAL_MS) {
+    const end = Math.max(this.#end, (broker && this.#tracks.get(broker)?.end) || 0);
+    for (let at = end - spanMs + INTERVAL_MS; at <= end; at += INTERVAL_MS) {
       if (times.length > 0 || tracks.some(({ reported, derived }) => reported.has(at) || derived.has(at)))
         times.push(at);
     }

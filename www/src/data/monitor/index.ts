@@ -217,7 +217,8 @@ export function createMonitor(session: Session): Monitor {
   const events = createMemo(() => polled().events);
   const rateTimes = createMemo(() => history().times(RATE_MS));
   const recentTimes = createMemo(() => history().times(RECENT_MS));
-  const rate = (key: SeriesKey, broker?: string): number | null => mean(history().values(key, rateTimes(), broker));
+  const rate = (key: SeriesKey, broker?: string): number | null =>
+    mean(history().values(key, broker ? history().times(RATE_MS, broker) : rateTimes(), broker));
 
   const bridges = createMemo(() => mergeBridges(brokerState()?.readings.flatMap(({ bridges = [] }) => bridges) ?? []));
   const departed = (): BrokerState["departed"] =>
