@@ -8,6 +8,8 @@ import type { Link } from "./model.ts";
 export type Launch = (from: string, to: string, kind: string, delay?: number) => void;
 
 export const TRAVEL_MS = 600;
+/** A dot moves at 30 frames per second, because each frame costs a browser without a GPU a redraw. */
+const FRAMES = 18;
 /** The most dots that a link gets per pulse. They leave one after the other. */
 const DOTS_PER_PULSE = 4;
 /** The positions of an animation's keyframes on each curve. */
@@ -18,7 +20,8 @@ export function launchDot(layer: HTMLElement, kind: string, curves: readonly Cur
   if (document.hidden || curves.length === 0) return;
   const dot = layer.appendChild(document.createElement("i"));
   dot.setAttribute("data-key", kind);
-  dot.animate(keyframesOf(curves), { duration: TRAVEL_MS, delay }).onfinish = () => dot.remove();
+  dot.animate(keyframesOf(curves), { duration: TRAVEL_MS, delay, easing: `steps(${FRAMES})` }).onfinish = () =>
+    dot.remove();
 }
 
 /**
