@@ -37,11 +37,14 @@ test("Back, a reload and a link show the cluster that they showed before", async
   await showsServer(page);
   assert.equal(await byId("open-playground").count(), 1);
 
-  await goTo(page, { place: "editor", mode: "single" });
+  await goTo(page, { place: "editor", example: "order", mode: "single" });
   await byId("run").waitFor();
   await page.goBack();
   await showsServer(page);
   await page.goForward();
+  await byId("entry-manual").click();
+  await byId("entry-editor").click();
+  assert.equal(fragment(page), "#place=editor&example=order&mode=single");
   await byId("demo-bar").getByTestId("place-topics").click();
   await showsDemo(page);
   assert.equal(fragment(page), "#place=topics&mode=single");
@@ -55,9 +58,6 @@ test("Back, a reload and a link show the cluster that they showed before", async
   await second.goto(`${set.server.playground}&place=topics`);
   await showsServer(second);
 
-  await byId("entry-manual").click();
-  await byId("entry-editor").click();
-  assert.equal(fragment(page), "#place=editor&mode=single");
   await byId("open-server").click();
   await byId("place-topics").click();
   await showsServer(page);
@@ -83,4 +83,16 @@ test("Build fits on one screen, and a second tab asks before it stops the first 
   await page.getByText("because another tab opened it").waitFor();
   await second.reload();
   await live(second);
+});
+
+test("Kill and Start apply to the single master in every tab", async (t) => {
+  const { page, context } = await open(t, { place: "map", mode: "single" });
+  const second = await context.newPage();
+  await second.goto(page.url());
+  await live(second);
+  const button = (page, action) => page.locator(`[data-action="${action}"]`).first();
+  await button(second, "kill").click();
+  await Promise.all([page, second].map((page) => page.getByText("No NameServer is running").waitFor()));
+  await button(page, "start").click();
+  await Promise.all([live(page), live(second)]);
 });

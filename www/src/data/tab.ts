@@ -125,6 +125,19 @@ export function createTab(): Tab {
     return cluster;
   }
 
+  async function act(address: string, action: NodeAction): Promise<void> {
+    if (running === null) return;
+    setTrouble("");
+    const done = actOnNode(await running, address, action);
+    refresh();
+    await done.finally(refresh);
+  }
+
+  // Any tab would take over the single master, so all of them kill and start it together.
+  const isShared = (): boolean => mode() === "single" && wanted() !== false && state() !== null;
+  const otherTabs = new BroadcastChannel("skylark.demo");
+  otherTabs.onmessage = ({ data }: MessageEvent<NodeAction>) => void (isShared() && act("", data).catch(() => undefined));
+
   async function measure(): Promise<void> {
     const estimate = await navigator.storage?.estimate().catch(() => null);
     setUsed(estimate?.usage ?? null);
@@ -143,12 +156,9 @@ export function createTab(): Tab {
     trouble,
     takeOver,
     activate: () => activate(),
-    async act(address, action) {
-      if (running === null) return;
-      setTrouble("");
-      const done = actOnNode(await running, address, action);
-      refresh();
-      await done.finally(refresh);
+    act(address, action) {
+      if (isShared()) otherTabs.postMessage(action);
+      return act(address, action);
     },
     want(persist, next) {
       for (const storage of [sessionStorage, localStorage]) storage.setItem(MODE_KEY, next);

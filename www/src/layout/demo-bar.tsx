@@ -2,7 +2,7 @@
 
 import AppWindow from "lucide-solid/icons/app-window";
 import { For, type JSX, lazy, Show, Suspense } from "solid-js";
-import { href } from "../data/route.ts";
+import { playgroundHref } from "../data/demo-route.ts";
 import { common } from "../ui/strings.ts";
 import { ClusterStatus } from "./cluster-status.tsx";
 import type { View } from "./navigation.tsx";
@@ -23,7 +23,7 @@ export function DemoBar(props: { readonly current: View }): JSX.Element {
           <For each={PLACES}>
             {(place) => (
               <a
-                href={href({ place })}
+                href={playgroundHref(place)}
                 aria-current={props.current === place ? "page" : undefined}
                 data-testid={`place-${place}`}
               >

@@ -5,6 +5,7 @@ import SearchIcon from "lucide-solid/icons/search";
 import Server from "lucide-solid/icons/server";
 import { createSignal, For, type JSX, lazy, onCleanup, Show } from "solid-js";
 import { useCluster } from "../data/context.ts";
+import { playgroundHref } from "../data/demo-route.ts";
 import { href, type Place } from "../data/route.ts";
 import { ServerMenu } from "../views/connection/server-menu.tsx";
 import { ClusterStatus } from "./cluster-status.tsx";
@@ -62,7 +63,11 @@ export function PlaygroundBar(props: { readonly current: View }): JSX.Element {
       <nav class="entries" aria-label={s().navigation}>
         <For each={ENTRIES.filter((place) => place !== "learn" || !session.host()?.isDev)}>
           {(place) => (
-            <a href={href({ place })} aria-current={entry() === place || undefined} data-testid={`entry-${place}`}>
+            <a
+              href={playgroundHref(place)}
+              aria-current={entry() === place || undefined}
+              data-testid={`entry-${place}`}
+            >
               {s().entries[place]}
             </a>
           )}

@@ -19,6 +19,7 @@ const s = defineStrings({
   en: {
     finished: "The script reached its last line. Its clients and timers run until you stop it.",
     stopped: "Stopped.",
+    left: "The script ended, because you left its cluster or reset it.",
     throttled: "Some output was omitted, because the script prints more than 1,000 lines per second.",
     blocked:
       "The sandbox did not start. The site must allow its own frames, and must not add a policy to sandbox-frame.",
@@ -26,6 +27,7 @@ const s = defineStrings({
   zh: {
     finished: "脚本已执行到最后一行，其客户端和定时器会继续运行，直到你停止它。",
     stopped: "已停止。",
+    left: "你已离开或重置了脚本所在的集群，脚本随之结束。",
     throttled: "脚本每秒输出超过 1,000 行，部分输出已省略。",
     blocked: "沙箱未能启动。站点须允许同源 frame，且不能给 sandbox-frame 附加安全策略。",
   },
@@ -97,7 +99,11 @@ async function start(
   });
   createRoot((dispose) => {
     signal.addEventListener("abort", dispose);
-    createEffect(on(choice, stopScript, { defer: true }));
+    const leave = (): void => {
+      print({ level: "status", text: s().left });
+      stopScript();
+    };
+    createEffect(on(choice, leave, { defer: true }));
     createEffect(() => post({ kind: "nodes", nodes: tab.nodes() }));
   });
   const script = await (await import("./compile.ts")).compile(source);

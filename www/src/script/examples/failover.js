@@ -53,7 +53,7 @@ async function waitForAll(seconds) {
 await waitForAll(5);
 console.log(`${missing.size} unavailable while it is down`);
 
-await target.start();
+if (!target.running) await target.start();
 console.log("restarted it");
 await waitForAll(45);
 console.log(`${acknowledged} acknowledged, ${missing.size} lost`);

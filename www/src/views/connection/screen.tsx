@@ -1,6 +1,6 @@
 // The frame of the screens that replace a view while there is no cluster to show.
 
-import type { JSX } from "solid-js";
+import { type JSX, onCleanup } from "solid-js";
 import { createTitle } from "../../ui/page.tsx";
 
 export function Screen(props: {
@@ -9,7 +9,12 @@ export function Screen(props: {
   readonly text: JSX.Element;
   readonly children: JSX.Element;
 }): JSX.Element {
+  // The editor keeps its title while this screen takes the place of its map.
+  const covered = document.title;
   createTitle(() => [props.title]);
+  onCleanup(() => {
+    if (document.title.startsWith(props.title)) document.title = covered;
+  });
   return (
     <section class="card connection-screen" data-testid="connection-screen">
       <div class="empty-icon">{props.icon}</div>
