@@ -49,7 +49,7 @@ async function measureFirstScreen() {
   const screens = {
     "": {
       "welcome screen, a diagram": '[data-testid="welcome-diagram"], [data-node]',
-      "welcome screen, a running cluster": "[data-node]",
+      "welcome screen, a running cluster": '[data-testid="lab-quorum"]',
     },
     "#place=editor": {
       "editor, the code": ".editor-code",

@@ -1,7 +1,7 @@
 //! The part of `cargo xtask tidy` that keeps the commands and figures of README.zh.md equal to those of README.md.
 //!
 //! The files are compared block by block, where a block is a paragraph, a list item, a table cell or a code block. Within
-//! a block of prose, the order is free, because a translation reorders a sentence. Comments in code may be translated.
+//! a block of prose, the order is free, because a translation reorders the words. Comments in code may be translated.
 
 use crate::tidy::Violation;
 use pulldown_cmark::{Event, Options, Parser, TagEnd};

@@ -1,4 +1,4 @@
-// The top bars of a server's console and of the playground. They differ, so that nobody takes the demo for a server.
+// The top bars of a server's console and of the playground. They differ, so that the demo never looks like a server.
 
 import Menu from "lucide-solid/icons/menu";
 import SearchIcon from "lucide-solid/icons/search";

@@ -46,7 +46,7 @@ impl SendRoutes {
     }
 }
 
-/// What becomes of a request.
+/// The result of [`SendForwarder::offer`].
 pub(crate) enum Forwarding {
     /// This broker must handle the request itself.
     Local,
