@@ -24,6 +24,9 @@ use crate::light;
 use crate::node::{self, Machine, Role, STORE};
 use crate::workload::ScheduledAction;
 
+/// The time from the end of an invisible time until a consumer has the message again, in microseconds.
+const REVIVE_US: u64 = 5_000_000;
+
 impl World {
     /// Kills a node, with a power failure if `power` is set, and restarts it after `down` microseconds.
     pub fn kill(&mut self, node: usize, power: bool, down: u64) {
@@ -37,6 +40,12 @@ impl World {
         if self.nodes[node].machine.take().is_some() {
             self.trace.record_event(self.time, "down", node, power.into());
             self.drop_sockets(node, !power);
+        }
+        // In a mixed group, a member without a lease can pop. Its messages stay invisible for as long as a recovery may
+        // take, and only then does the broker revive them.
+        let cluster = &self.plan.cluster;
+        if cluster.mixed == 2 && self.nodes[node].role == (Role::Consumer { group: cluster.groups as usize }) {
+            self.stale_until = self.stale_until.max(self.time + REVIVE_US);
         }
         let host = &mut self.nodes[node];
         host.incarnation += 1;
