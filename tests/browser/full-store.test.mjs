@@ -117,11 +117,12 @@ describe("a full store", { concurrency: 2 }, () => {
       await app.run(() => cluster.close());
       // Restart the broker two hours later.
       await app.run(() => {
-        const { Worker } = globalThis;
-        globalThis.Worker = (url, options) => {
-          const source = `const { now } = Date; Date.now = () => now() + 7_200_000;`;
-          const imports = [`data:text/javascript,${source}`, url].map((it) => `import ${JSON.stringify(it)};`);
-          return new Worker(URL.createObjectURL(new Blob(imports, { type: "text/javascript" })), options);
+        globalThis.Worker = class extends Worker {
+          constructor(url, options) {
+            const source = "const { now } = Date; Date.now = () => now() + 7_200_000;";
+            const imports = [`data:text/javascript,${source}`, url].map((it) => `import ${JSON.stringify(it)};`);
+            super(URL.createObjectURL(new Blob(imports, { type: "text/javascript" })), options);
+          }
         };
       });
       await app.run(startApp);

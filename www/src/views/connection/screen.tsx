@@ -11,9 +11,13 @@ export function Screen(props: {
 }): JSX.Element {
   // The editor keeps its title while this screen takes the place of its map.
   const covered = document.title;
-  createTitle(() => [props.title]);
+  let own = "";
+  createTitle(() => {
+    own = props.title;
+    return [own];
+  });
   onCleanup(() => {
-    if (document.title.startsWith(props.title)) document.title = covered;
+    if (own && document.title.startsWith(own)) document.title = covered;
   });
   return (
     <section class="card connection-screen" data-testid="connection-screen">
