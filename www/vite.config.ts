@@ -20,9 +20,6 @@ const list: Plugin = {
   },
 };
 
-/** As separate files, the icons would cost a view more round trips than its own code. */
-const ICONS = { name: "icons", test: /lucide-solid/ };
-
 export default defineConfig(() => {
   const npm = at("../target/npm/skylark-mq");
   return {
@@ -55,7 +52,7 @@ export default defineConfig(() => {
           entryFileNames: ({ name }) => (name === "sw" ? "sw.js" : "assets/[name]-[hash].js"),
           chunkFileNames: ({ facadeModuleId }) => `assets/${facadeModuleId?.endsWith(".md") ? "manual-page" : "[name]"}-[hash].js`,
           // The modules that every page loads compress better as one file. The service worker must stay on its own.
-          codeSplitting: { groups: [{ name: "index", test: (id: string) => id !== at("src/offline.ts"), tags: ["$initial" as const] }, ICONS] },
+          codeSplitting: { groups: [{ name: "index", test: (id: string) => id !== at("src/offline.ts"), tags: ["$initial" as const] }] },
         },
       },
     },

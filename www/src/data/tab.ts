@@ -5,7 +5,6 @@
 
 import { type Accessor, batch, createSignal } from "solid-js";
 import type { BrokerEvent, Persist, TabBrokers, TabCluster, TabEvent } from "skylark-mq/tab";
-import { lockDemo } from "./demo-lock.ts";
 import { actOnNode, type Mode, type NodeAction, type NodeState, nodeStates, parseMode } from "./demo-nodes.ts";
 
 export interface TabState {
@@ -86,9 +85,11 @@ export function createTab(): Tab {
     const [own, preset, persist] = [generation, mode(), wanted()];
     await mayStart;
     if (own !== generation) throw new Error("the demo cluster was replaced");
-    if (preset !== "single" && persist) await lockDemo(preset, lock.signal, (take) => setTakeOver(() => take));
+    const { signal } = lock;
+    const [{ lockDemo }, { startTabCluster }] = await Promise.all([import("./demo-lock.ts"), import("skylark-mq/tab")]);
+    signal.throwIfAborted();
+    if (preset !== "single" && persist) await lockDemo(preset, signal, (take) => setTakeOver(() => take));
     setTakeOver(null);
-    const { startTabCluster } = await import("skylark-mq/tab");
     let cluster: TabCluster | TabBrokers | undefined;
     const show = (): void => batch(() => {
       if (!cluster || own !== generation) return;

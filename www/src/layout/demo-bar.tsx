@@ -1,18 +1,17 @@
 // The bar that marks every view of the demo cluster. It has the cluster's views and controls.
 
 import AppWindow from "lucide-solid/icons/app-window";
-import { For, type JSX, lazy, Show, Suspense } from "solid-js";
+import { For, type JSX, Show } from "solid-js";
 import { playgroundHref } from "../data/demo-route.ts";
 import { common } from "../ui/strings.ts";
 import { ClusterStatus } from "./cluster-status.tsx";
+import { DemoControls } from "./demo-controls.tsx";
 import type { View } from "./navigation.tsx";
 import { s } from "./strings.ts";
 
-const DemoControls = lazy(() => import("./demo-controls.tsx"));
-
 const PLACES = ["editor", "overview", "map", "topics", "groups", "messages", "cluster", "commands", "storage"] as const;
 
-export function DemoBar(props: { readonly current: View }): JSX.Element {
+export default function DemoBar(props: { readonly current: View }): JSX.Element {
   return (
     <section class="demo-bar" aria-label={common().demo} data-testid="demo-bar">
       <b title={s().demoHint}>
@@ -35,9 +34,7 @@ export function DemoBar(props: { readonly current: View }): JSX.Element {
       </Show>
       <ClusterStatus />
       <div class="demo-controls">
-        <Suspense>
-          <DemoControls />
-        </Suspense>
+        <DemoControls />
       </div>
     </section>
   );

@@ -44,7 +44,7 @@ function viewIn(mode: Mode): Route {
   return place === "editor" || place === "map" ? { ...route(), ...modeRoute(mode) } : { place, lesson, mode };
 }
 
-export default function DemoControls(): JSX.Element {
+export function DemoControls(): JSX.Element {
   const { session, monitor, demo } = useCluster();
   const { tab } = session;
   const [isResetting, setResetting] = createSignal(false);

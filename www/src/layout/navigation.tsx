@@ -1,12 +1,7 @@
 // The links to the views of a server's console. They appear in the sidebar, and in a drawer on narrow screens.
 
 import ArrowLeftRight from "lucide-solid/icons/arrow-left-right";
-import BookOpen from "lucide-solid/icons/book-open";
-import Code from "lucide-solid/icons/code";
-import Database from "lucide-solid/icons/database";
 import FlaskConical from "lucide-solid/icons/flask-conical";
-import GraduationCap from "lucide-solid/icons/graduation-cap";
-import Info from "lucide-solid/icons/info";
 import KeyRound from "lucide-solid/icons/key-round";
 import Layers from "lucide-solid/icons/layers";
 import LayoutDashboard from "lucide-solid/icons/layout-dashboard";
@@ -25,7 +20,9 @@ import { s } from "./strings.ts";
 
 export type View = Exclude<Place, "home">;
 
-export const ICONS: Readonly<Record<View, typeof Info>> = {
+type ConsoleView = (typeof PLACES)[number];
+
+export const ICONS: Readonly<Record<ConsoleView, typeof Server>> = {
   overview: LayoutDashboard,
   map: Network,
   topics: Layers,
@@ -34,13 +31,7 @@ export const ICONS: Readonly<Record<View, typeof Info>> = {
   cluster: Server,
   edges: ArrowLeftRight,
   access: KeyRound,
-  learn: GraduationCap,
-  lab: FlaskConical,
   commands: Terminal,
-  storage: Database,
-  editor: Code,
-  manual: BookOpen,
-  welcome: Info,
 };
 
 const PLACES = ["overview", "map", "topics", "groups", "messages", "cluster", "edges", "access", "commands"] as const;
@@ -48,7 +39,7 @@ const PLACES = ["overview", "map", "topics", "groups", "messages", "cluster", "e
 export function Navigation(props: { readonly current: View; readonly onNavigate?: () => void }): JSX.Element {
   const { session } = useCluster();
   // The development server has no users.
-  const places = (): readonly View[] => PLACES.filter((place) => place !== "access" || !session.host()?.isDev);
+  const places = (): readonly ConsoleView[] => PLACES.filter((place) => place !== "access" || !session.host()?.isDev);
   return (
     <nav class="navigation" aria-label={s().navigation}>
       <div>

@@ -1,6 +1,12 @@
 // The search dialog. It finds views, actions and objects by name or keyword, and sections of the manual by their text.
 // It hands other text to the message search.
 
+import BookOpen from "lucide-solid/icons/book-open";
+import Code from "lucide-solid/icons/code";
+import Database from "lucide-solid/icons/database";
+import FlaskConical from "lucide-solid/icons/flask-conical";
+import GraduationCap from "lucide-solid/icons/graduation-cap";
+import Info from "lucide-solid/icons/info";
 import Plus from "lucide-solid/icons/plus";
 import { createEffect, createMemo, createSignal, Index, type JSX, Show } from "solid-js";
 import { Dynamic } from "solid-js/web";
@@ -15,7 +21,7 @@ import { Dialog } from "../ui/dialog.tsx";
 import { escapeControls } from "../ui/display.tsx";
 import { common } from "../ui/strings.ts";
 import { createManualSearch, Snippet } from "../views/manual/results.tsx";
-import { ICONS, type View } from "./navigation.tsx";
+import { ICONS as CONSOLE_ICONS, type View } from "./navigation.tsx";
 import { s as layout } from "./strings.ts";
 
 const MAX_RESULTS = 30;
@@ -60,6 +66,16 @@ const s = defineStrings({
     noMatches: "没有匹配的内容。手册为英文，请尝试更少或其他的英文单词。",
   },
 });
+
+const ICONS: Readonly<Record<View, typeof Plus>> = {
+  ...CONSOLE_ICONS,
+  learn: GraduationCap,
+  lab: FlaskConical,
+  storage: Database,
+  editor: Code,
+  manual: BookOpen,
+  welcome: Info,
+};
 
 /** Words that find a view, in both languages, whichever language the page shows. */
 const LAG = "lag backlog behind 堆积 积压";

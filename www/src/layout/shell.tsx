@@ -13,10 +13,11 @@ import { ErrorNotice, Loading, Notice } from "../ui/display.tsx";
 import { common } from "../ui/strings.ts";
 import { Toasts } from "../ui/toast.tsx";
 import { ConnectionGate } from "../views/connection/gate.tsx";
-import { DemoBar } from "./demo-bar.tsx";
 import type { View } from "./navigation.tsx";
 import { s } from "./strings.ts";
 import { ConsoleBars, PlaygroundBar } from "./topbar.tsx";
+
+const DemoBar = lazy(() => import("./demo-bar.tsx"));
 
 const VIEWS: Readonly<Record<View, Component>> = {
   overview: lazy(() => import("../views/overview/index.tsx")),
@@ -82,7 +83,9 @@ export function Shell(): JSX.Element {
       >
         <PlaygroundBar current={view()} />
         <Show when={hasCluster()}>
-          <DemoBar current={view()} />
+          <Suspense fallback={<div class="demo-bar" />}>
+            <DemoBar current={view()} />
+          </Suspense>
         </Show>
       </Show>
       <main id="main" tabindex="-1" ref={main} data-view={view()}>

@@ -1,16 +1,12 @@
 // The Overview: the cluster's key figures, its issues, charts, and recent events.
 
-import Sparkles from "lucide-solid/icons/sparkles";
 import { createMemo, Index, type JSX, lazy, Show, Suspense } from "solid-js";
-import { NEEDS } from "../../data/acl.ts";
 import { useCluster } from "../../data/context.ts";
 import { isEdgeEvent } from "../../data/monitor/events.ts";
 import { groupRoute, href, type Route, topicRoute } from "../../data/route.ts";
 import { f } from "../../i18n/index.ts";
-import { PlaygroundLink } from "../../layout/navigation.tsx";
-import { ActionButton } from "../../ui/action.tsx";
 import { formatTotal } from "../../ui/diagnosis.ts";
-import { EmptyState, Stat } from "../../ui/display.tsx";
+import { Stat } from "../../ui/display.tsx";
 import { Card, Page } from "../../ui/page.tsx";
 import { RangePicker } from "../../ui/range.tsx";
 import { type SeriesColor, Sparkline } from "../../ui/sparkline.tsx";
@@ -22,6 +18,7 @@ import { s } from "./strings.ts";
 import "./overview.css";
 
 const Charts = lazy(() => import("./charts.tsx"));
+const GettingStarted = lazy(() => import("./getting-started.tsx"));
 const Bridges = lazy(() => import("./bridges.tsx"));
 
 const TOP = 5;
@@ -65,7 +62,9 @@ export default function Overview(): JSX.Element {
       }
     >
       <Show when={isEmpty()}>
-        <GettingStarted />
+        <Suspense>
+          <GettingStarted />
+        </Suspense>
       </Show>
       <Figures />
       <Attention />
@@ -94,30 +93,6 @@ export default function Overview(): JSX.Element {
         </Card>
       </div>
     </Page>
-  );
-}
-
-function GettingStarted(): JSX.Element {
-  const { session, demo } = useCluster();
-  const actions = (
-    <>
-      <ActionButton needs={NEEDS.send()} class="primary" onClick={demo.start}>
-        {s().loadSample}
-      </ActionButton>
-      <a class="button" href={href({ place: "topics", action: "send" })}>
-        {s().sendFirst}
-      </a>
-      <Show when={session.choice() === "server"}>
-        <PlaygroundLink isButton />
-      </Show>
-    </>
-  );
-  return (
-    <Card>
-      <EmptyState icon={<Sparkles />} title={s().emptyTitle} actions={actions}>
-        {s().emptyText}
-      </EmptyState>
-    </Card>
   );
 }
 
