@@ -537,7 +537,10 @@ impl RaftNode {
         for entry in own.filter(|entry| entry.entry_type != EntryType::EntryNormal) {
             let change = decode_conf_change(&entry.data);
             // Raft rejects a change that has no effect, which is harmless.
-            if let Ok(state) = raw.apply_conf_change(&change) {
+            if let Ok(mut state) = raw.apply_conf_change(&change) {
+                // Snapshots carry these lists, and Raft's hash order depends on the platform (SIM-1).
+                skylark_core::sorted::sort(&mut state.voters);
+                skylark_core::sorted::sort(&mut state.learners);
                 raw.mut_store().state.conf_state = state;
                 changes.push(change);
             }
