@@ -3,8 +3,7 @@
 //! The modules go to `target/npm/skylark-mq/wasm/NAME.{js,d.ts,wasm}`, and `tsc` compiles wasm/npm/src into the same
 //! package. That directory holds the [`Quality`] that was built last, so every task builds it before it uses it.
 //!
-//! Invariants: no release module imports from `env` (an unresolved C symbol), and neither a module nor the tarball exceeds
-//! its size limit.
+//! Only `build-web`, `dist` and the release tier check the size limits, so that another compiler cannot fail a user's install.
 
 use crate::node::Node;
 use crate::project::{Project, copy_dir, copy_file, hash_files, hash_text, make_dir, remove_dir, stdout_of};
@@ -21,6 +20,7 @@ use std::sync::{Mutex, PoisonError};
 use std::{fs, iter, thread};
 
 const EMBED_SCRIPT: &str = "xtask/src/embed.mjs";
+const TARBALL: &str = concat!("skylark-mq-", env!("CARGO_PKG_VERSION"), ".tgz");
 
 /// Build the npm package into target/npm/skylark-mq, and check its size.
 #[derive(clap::Args)]
@@ -93,6 +93,7 @@ struct ModuleSizes {
 
 pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
     build(project, Quality::Release, &args.modules)?;
+    check_modules(project, &args.modules)?;
     if args.modules.is_empty() { play::bundle(project) } else { Ok(()) }
 }
 
@@ -169,8 +170,7 @@ fn build_release(project: &Project, toolchain: &WasmToolchain, node: &Node, conf
             bind(project, node, bindgen, config, name, &own_copy, dir)?;
             write_inline_module(variant, &module)?;
             write_embedded_module(project, Quality::Release, variant, &module)
-        })?;
-        check(project, name, variant, &module)
+        })
     };
     let bindgen = wasm::bindgen(project)?;
     // The largest modules go first, so that little remains to do after the last one has compiled.
@@ -211,14 +211,13 @@ pub(crate) fn pack(project: &Project, _args: &PackArgs) -> Result<()> {
     build(project, Quality::Release, &[])?;
     play::bundle(project)?;
     let dir = project.web_target().join("npm");
-    project.print(&format!("  {}", write_tarball(project, Quality::Release, &dir)?.display()));
+    project.print(&format!("  {}", write_tarball(project, &dir)?.display()));
     Ok(())
 }
 
 /// Packs the package that is already built into `dir`, and returns the path of the tarball.
-pub(crate) fn write_tarball(project: &Project, quality: Quality, dir: &Path) -> Result<PathBuf> {
-    let (package, tarball) =
-        (package_dir(project), dir.join(concat!("skylark-mq-", env!("CARGO_PKG_VERSION"), ".tgz")));
+pub(crate) fn write_tarball(project: &Project, dir: &Path) -> Result<PathBuf> {
+    let (package, tarball) = (package_dir(project), dir.join(TARBALL));
     make_dir(dir)?;
     manual::add_to_package(project, &package)?;
     let mut npm = project.command("npm");
@@ -230,12 +229,22 @@ pub(crate) fn write_tarball(project: &Project, quality: Quality, dir: &Path) -> 
             tarball.display()
         );
     }
-    let (size, limit) = (fs::metadata(&tarball)?.len(), read_config(project)?.tarball_limit);
-    if quality == Quality::Release {
-        project.print(&format!("  the tarball: {size} bytes (limit {limit})"));
-        ensure!(size <= limit, "the tarball is {size} bytes, which exceeds its limit of {limit} in wasm-pack.toml");
-    }
     Ok(tarball)
+}
+
+/// Prints the size of the tarball in `dir`, and fails if it exceeds its limit.
+pub(crate) fn check_tarball(project: &Project, dir: &Path) -> Result<()> {
+    let (size, limit) = (fs::metadata(dir.join(TARBALL))?.len(), read_config(project)?.tarball_limit);
+    project.print(&format!("  the tarball: {size} bytes (limit {limit})"));
+    ensure!(size <= limit, "the tarball is {size} bytes, which exceeds its limit of {limit} in wasm-pack.toml");
+    Ok(())
+}
+
+/// Checks the named `modules` of the built package, or all if none is named.
+pub(crate) fn check_modules(project: &Project, modules: &[String]) -> Result<()> {
+    let (config, dir) = (read_config(project)?, package_dir(project).join("wasm"));
+    let mut variants = config.variants.iter().filter(|(name, _)| modules.is_empty() || modules.contains(name));
+    variants.try_for_each(|(name, variant)| check(project, name, variant, &dir.join(format!("{name}.wasm"))))
 }
 
 /// Returns the directory of the built package.

@@ -34,6 +34,7 @@ pub(crate) fn run(project: &Project, _args: &Args) -> Result<()> {
     make_dir(&release.files)?;
 
     play::build_page(project, build_web::Quality::Release)?;
+    build_web::check_modules(project, &[])?;
     let notices = project.step("collect the license notices", || Notices::collect(project))?;
     project.step("pack the npm package", || release.pack_npm(&notices))?;
     project.step("pack the playground", || release.pack_site(&notices))?;

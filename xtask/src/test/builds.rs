@@ -113,7 +113,7 @@ impl Builds {
             Build::Console => play::bundle(project)?,
             Build::Page => {
                 play::add_lab(project, quality)?;
-                build_web::write_tarball(project, quality, &project.web_target().join("test-package"))?;
+                build_web::write_tarball(project, &project.web_target().join("test-package"))?;
             }
         }
         Ok(start.elapsed())

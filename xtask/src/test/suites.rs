@@ -85,6 +85,9 @@ pub(super) const SUITES: &[Suite] = &[
     suite("determinism", "the simulator gives the same results natively and as wasm", determinism)
         .needs(&[], &[Build::Simulator, Build::Lab])
         .release_only(),
+    suite("size", "the wasm modules and the npm package stay within their size limits", size)
+        .needs(&[], &[Build::Page])
+        .release_only(),
     suite("no_std", "the core crates compile without std", no_std).needs(&[], &[Build::WasmStd]),
     suite("variants", "the features of each wasm module compile on their own", variants)
         .needs(&[], &[Build::WasmStd])
@@ -306,6 +309,12 @@ fn api_docs(project: &Project, _: &Run<'_>) -> Result<()> {
 
 fn determinism(project: &Project, run: &Run<'_>) -> Result<()> {
     sim::compare_hashes(project, run.builds.quality())
+}
+
+fn size(project: &Project, run: &Run<'_>) -> Result<()> {
+    ensure!(run.builds.tier == Tier::Release, "the limits apply to the optimized builds; add --release");
+    build_web::check_modules(project, &[])?;
+    build_web::check_tarball(project, &project.web_target().join("test-package"))
 }
 
 /// Checks that core compiles against a sysroot with only `core` and `alloc`. First verifies that a crate that uses std
