@@ -71,9 +71,15 @@ impl Client {
         attempt: Attempt,
         response: &Response<'_>,
     ) {
+        let template = self.routes.topic(&topic).template.take();
         if response.code == Code::SUCCESS {
             match placement::Route::decode(response.body) {
-                Ok(route) => self.on_route_found(now, &topic, &route, default),
+                // The topic's brokers may have registered between the two lookups, and its keys would then move (ORD-6).
+                Ok(route) if default => {
+                    self.routes.topic(&topic).template = Some(Box::new(route));
+                    self.send_route_request(now, &topic, false, attempt);
+                }
+                Ok(route) => self.on_route_found(now, &topic, &route, false),
                 Err(cause) => {
                     let message = format!("malformed route for topic '{topic}' from the NameServer: {cause}");
                     self.on_route_failed(
@@ -108,8 +114,10 @@ impl Client {
         if response.code == Code::TOPIC_NOT_EXIST && !default && entry.write.is_empty() && !entry.waiting.is_empty() {
             // A send is waiting for a topic that does not exist. Use the route of the default topic (`TBW102`): the
             // brokers in that route create a topic when they receive its first message.
-            self.send_route_request(now, &topic, true, self.first_attempt());
-            return;
+            return match template {
+                Some(template) => self.on_route_found(now, &topic, &template, true),
+                None => self.send_route_request(now, &topic, true, self.first_attempt()),
+            };
         }
         let error = if response.code == Code::TOPIC_NOT_EXIST {
             let auto_create_hint = if default { ", and no broker has autoCreateTopicEnable=true" } else { "" };
@@ -192,7 +200,7 @@ impl Client {
     fn on_route_missing(&mut self, now: Now, topic: &Arc<str>, error: &ClientError) {
         let entry = self.routes.topic(topic);
         (entry.in_flight, entry.checked_at) = (false, Some(now.wall));
-        entry.error = Some(error.clone());
+        (entry.error, entry.template) = (Some(error.clone()), None);
         let usable = !entry.write.is_empty();
         // A broker has had the topic. A NameServer that has restarted lacks it only until that broker registers again.
         let awaits_broker = error.kind == ErrorKind::NoRoute && entry.lite_broker.is_some();

@@ -59,6 +59,8 @@ pub(super) struct CachedRoute {
     /// Whether the topic does not exist yet. If so, its queues are derived from the route of the default topic,
     /// `TBW102`.
     pub(super) from_default: bool,
+    /// The route of the default topic, while the client checks that this topic still does not exist.
+    pub(super) template: Option<Box<placement::Route>>,
     /// Whether a NameServer has responded for this topic at least once.
     pub(super) has_response: bool,
     pub(super) in_flight: bool,
