@@ -55,7 +55,7 @@ impl Client {
             return;
         }
         // A broker that has crashed can deliver a held message again, so the renewal must first reveal the loss.
-        if assigned.popped.iter().any(|popped| popped.must_renew && popped.outcome.is_none()) {
+        if assigned.popped.iter().any(|popped| popped.is_in_doubt() || popped.must_renew && popped.outcome.is_none()) {
             return;
         }
         let from = if is_first { self.initial_position(now, assign) } else { Some(StartFrom::First) };

@@ -188,6 +188,30 @@ fn from_first() -> SubscribeOptions {
     SubscribeOptions { from: StartFrom::First, ..SubscribeOptions::default() }
 }
 
+/// The drivers identify a lost job by its offset. After its redelivery, they would abort the new run and never settle it.
+#[test]
+fn lost_lease_of_a_finished_job_is_reported_before_its_redelivery() {
+    let mut fixture = Fixture::new();
+    let (worker, _) = fixture.worker(20, 3);
+    fixture.run(10_000);
+    fixture.send("job", 4, 3000);
+    fixture.run(1000);
+    let crashed = fixture.world.nodes[SINGLE].take();
+    fixture.world.kill(SINGLE);
+    fixture.run(4250);
+    fixture.world.nodes[SINGLE] = crashed;
+    fixture.world.restart_broker(SINGLE);
+    fixture.world.events.clear();
+    // This makes the next pop due before the next renewal.
+    let now = fixture.world.now;
+    fixture.world.as_client(worker).wake(now);
+    fixture.world.run(10_000);
+    let events = &fixture.world.events;
+    let lost = events.iter().rposition(|(_, event)| matches!(event, Event::LeaseLost { .. }));
+    let redelivered = events.iter().position(|(_, event)| matches!(event, Event::Messages { .. }));
+    assert!(lost.is_some() && lost < redelivered, "{events:?}");
+}
+
 #[test]
 fn workers_run_exactly_their_concurrency_and_hold_back_no_job() {
     let mut fixture = Fixture::new();
