@@ -15,6 +15,16 @@ use crate::{Broker, HandlerResult};
 /// The number of responses that wait for a save of the offset table at which jobs no longer wait.
 const MAX_SAVE_WAITERS: usize = 256;
 
+/// A response that waits until `version` of the offset table is saved.
+#[derive(Debug)]
+pub(crate) struct SaveWaiter<L> {
+    version: skylark_core::backend::table_writer::Version,
+    call: Call,
+    reply: Reply<L>,
+    /// The offset to respond with instead if the write fails.
+    fallback: Option<i64>,
+}
+
 impl<S: Store> Broker<S> {
     /// Tells the table writer about changes in the tables that track their own changes.
     pub(crate) fn sync_table_versions(&mut self) {
@@ -61,24 +71,29 @@ impl<S: Store> Broker<S> {
         is_suspect: bool,
     ) -> HandlerResult<S::LogSlice> {
         if is_suspect && self.config.is_embedded && self.save_waiters.len() < MAX_SAVE_WAITERS {
-            return self.reply_when_offsets_are_durable(call, reply);
+            return self.reply_when_offsets_are_durable(call, reply, None);
         }
         self.reply_when_committed(call, reply)
     }
 
-    /// Defers a response until the offset table is saved or, in a Raft group, until its changes are committed.
+    /// Defers a response until the offset table is saved or, in a Raft group, until its changes are committed. If the table
+    /// cannot be saved, responds with the offset `fallback`, if there is one.
     pub(crate) fn reply_when_offsets_are_durable(
         &mut self,
         call: Call,
         reply: Reply<S::LogSlice>,
+        fallback: Option<i64>,
     ) -> HandlerResult<S::LogSlice> {
-        // A store over its quota may save nothing until its messages are consumed.
-        if !self.is_raft_node() && !self.log.store().is_over_quota() {
+        if !self.is_raft_node() {
             self.sync_table_versions();
             let version = self.writer.version(Table::ConsumerOffsets);
             if version > self.writer.saved_version(Table::ConsumerOffsets) {
+                // A store over its quota may save nothing until its messages are consumed.
+                if self.log.store().is_over_quota() {
+                    return Ok(Some(fallback.map_or(reply, Reply::Offset)));
+                }
                 self.writer.save_now(&[Table::ConsumerOffsets]);
-                self.save_waiters.push((version, call, reply));
+                self.save_waiters.push(SaveWaiter { version, call, reply, fallback });
                 return Ok(None);
             }
         }
@@ -89,10 +104,12 @@ impl<S: Store> Broker<S> {
     pub(crate) fn release_saved_jobs(&mut self, succeeded: bool) {
         let saved = self.writer.saved_version(Table::ConsumerOffsets);
         for waiter in core::mem::take(&mut self.save_waiters) {
-            if succeeded && waiter.0 > saved {
+            if waiter.version <= saved {
+                self.queue_reply(waiter.call, waiter.reply);
+            } else if succeeded {
                 self.save_waiters.push(waiter);
             } else {
-                self.queue_reply(waiter.1, waiter.2);
+                self.queue_reply(waiter.call, waiter.fallback.map_or(waiter.reply, Reply::Offset));
             }
         }
     }

@@ -127,7 +127,9 @@ impl<S: Store> Broker<S> {
                 // The member keeps its position if this broker crashes, and would then commit past a popped message that
                 // the broker has forgotten.
                 if let Some(start) = start.filter(|start| !call.oneway && self.follows_pops(group, queue, *start)) {
-                    return self.reply_when_offsets_are_durable(call, Reply::Offset(start));
+                    // Without a save, the member repeats the popped messages.
+                    let committed = self.tables.offsets.get(group, queue.topic, *id);
+                    return self.reply_when_offsets_are_durable(call, Reply::Offset(start), committed);
                 }
                 start
             }
@@ -276,7 +278,7 @@ impl<S: Store> Broker<S> {
         // Consumers commit their progress one-way, whereas a tool that sets an offset waits for the response.
         let check =
             self.position_check(group, &source, offset, last_read, || call.oneway && self.may_be_push_group(group));
-        self.commit_if_valid(call, group, source, check)
+        self.commit_if_valid(call, group, source, check, call.oneway || last_read.is_some())
     }
 
     fn commit_if_valid(
@@ -285,11 +287,12 @@ impl<S: Store> Broker<S> {
         group: &str,
         source: Source,
         mut check: PositionCheck,
+        is_consumer: bool,
     ) -> HandlerResult<S::LogSlice> {
         match self.follow_commit(group, &source).and_then(|()| self.first_reused(&source, &mut check)) {
             Ok(None) => {
                 let topic = String::from(source.topic_name(self.log.queues()));
-                self.commit_offset(call, group, &topic, &source, check.offset)?;
+                self.commit_offset((call, is_consumer), group, &topic, &source, check.offset)?;
             }
             // The consumer's next pull moves it back.
             Ok(Some(_)) => {}
@@ -300,7 +303,7 @@ impl<S: Store> Broker<S> {
                     if broker.is_raft_follower() {
                         Err(not_master())
                     } else {
-                        broker.commit_if_valid(call, &group, source, check)
+                        broker.commit_if_valid(call, &group, source, check, is_consumer)
                     }
                 });
                 return Ok(None);
@@ -325,9 +328,12 @@ impl<S: Store> Broker<S> {
 
     /// Commits an offset, limited to the end of the queue (DEL-4). Stores nothing for a light queue that does not
     /// exist, because no expiry would ever remove that offset.
+    ///
+    /// Only a tool's commit discards popped messages. `is_consumer` marks a consumer whose commit may have overtaken its
+    /// first heartbeat on this connection.
     pub(super) fn commit_offset(
         &mut self,
-        call: Call,
+        (call, is_consumer): (Call, bool),
         group: &str,
         topic: &str,
         source: &Source,
@@ -336,7 +342,7 @@ impl<S: Store> Broker<S> {
         let Some(offset) = self.source_end(source).map(|end| offset.min(end)) else { return Ok(()) };
         match *source {
             Source::Light(ref name) => self.commit_light_offset(group, name, offset as u64),
-            Source::Queue(key, id) if self.is_puller(call.conn, group) => {
+            Source::Queue(key, id) if is_consumer || self.is_puller(call.conn, group) => {
                 self.note_puller(call.conn, group, (key, id));
                 self.tables.offsets.try_advance(self.config.max_offsets, group, topic, id, offset)
             }

@@ -108,7 +108,7 @@ impl<S: Store> Broker<S> {
         if let Some(offset) = commit.filter(|_| pull.group != READER_GROUP && !self.is_raft_follower())
             && self.check_can_commit(pull.call, &pull.group, topic, &pull.source).is_ok()
         {
-            self.commit_offset(pull.call, &pull.group, topic, &pull.source, offset)?;
+            self.commit_offset((pull.call, true), &pull.group, topic, &pull.source, offset)?;
         }
         self.run_pull(now, pull)
     }
@@ -329,9 +329,11 @@ impl<S: Store> Broker<S> {
             return Err(unavailable(reason));
         }
         // A node can read kept records only once its log has reached them. A scan would skip them as corrupt. It can also
-        // know a queue's end before its records, which looks like a gap.
+        // know a queue's end before its records, which looks like a gap, or in a light queue like corrupt records.
         if let Some(reason) = (!at_end && self.is_raft_follower()).then(|| self.raft_unready_reason()).flatten()
-            && (offset < min as i64 || self.log.kept().parts().any(|part| part.id.to > self.log.end()))
+            && (offset < min as i64
+                || matches!(pull.source, Source::Light(_)) && self.is_raft_lagging()
+                || self.log.kept().parts().any(|part| part.id.to > self.log.end()))
         {
             return Err(unavailable(reason));
         }
@@ -342,6 +344,11 @@ impl<S: Store> Broker<S> {
         }
         let (code, remark, next, slices) = if let Some(offset) = reset {
             (Code::PULL_OFFSET_MOVED, "OFFSET_RESET", offset as u64, Vec::new())
+        } else if matches!(pull.source, Source::Queue(topic, id) if self.log.diverged_queues.contains(&(topic, id)))
+            && self.defers_gap_to_master(&pull.group, LogPos(u64::MAX))
+        {
+            // Whatever its log's start, the master has records that this slave could not index.
+            (Code::PULL_RETRY_IMMEDIATELY, "OFFSET_TOO_SMALL", offset as u64, Vec::new())
         } else if is_ahead {
             (Code::PULL_NOT_FOUND, "OFFSET_OVERFLOW_BADLY", offset as u64, Vec::new())
         } else if max == 0 {

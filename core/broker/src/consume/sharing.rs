@@ -8,7 +8,7 @@
 use super::scan::{MAX_FILTER_BYTES, PullBatch, ScanLimits};
 use crate::Broker;
 use crate::clients::filter::Filter;
-use crate::clients::readers::{Reader, Selector, is_shared};
+use crate::clients::readers::{Reader, Selector};
 use crate::parked::pops::HeldPop;
 use crate::tables::offsets::in_flight::GroupQueue;
 use skylark_core::planted::{Bug, planted};
@@ -56,7 +56,8 @@ impl<S: Store> Broker<S> {
         let topic = self.log.queues().topic_name(pop.topic);
         let (own, readers) = (pop.selector.as_deref()?, self.clients.readers.get(&pop.group, topic));
         let has_others = readers.iter().any(|reader| reader.selector.id != own.id);
-        let is_shared = has_others || is_shared(&pop.group, topic, readers);
+        // The deletion of a group removes its readers, but not its parked pops.
+        let is_shared = has_others || is_default_group(&pop.group, topic);
         (is_shared && !own.matches_all() && !planted(Bug::FilterDiscardsJobs)).then_some(own)
     }
 

@@ -146,8 +146,10 @@ pub struct Log<S: Store, A> {
     /// Whether appends wait for a save of the consumer offsets. The saved ones lie beyond the recovered queues, so after
     /// another crash they would skip the new messages.
     pub awaits_offsets: bool,
-    /// Replicated records whose queue offset is taken, because their master has lost the earlier record to corruption.
+    /// Replicated records whose queue offset is taken, because their master has lost the earlier record.
     pub unindexed: Vec<LogPos>,
+    /// The queues of such records, whose entries differ from the master's.
+    pub diverged_queues: skylark_core::ordered::OrdSet<(TopicKey, u32)>,
     failed: bool,
     stopping: bool,
 }
@@ -211,6 +213,7 @@ impl<S: Store, A> Log<S, A> {
             events: VecDeque::new(),
             awaits_offsets: false,
             unindexed: Vec::new(),
+            diverged_queues: skylark_core::ordered::OrdSet::new(),
             failed: false,
             stopping: false,
         }

@@ -71,8 +71,10 @@ impl<S: Store, A> Log<S, A> {
                 let topic = self.queues.intern(record.topic);
                 let unit = CqUnit { at, size: size as u32, tags: record.tag_code(&config.delay_levels) };
                 self.entries.push_back(Undispatched { unit, topic, queue_id, offset, stored: record.stored_at });
-                self.unindexed
-                    .extend((!config.raft.enabled && offset < self.queues.next_offset(topic, queue_id)).then_some(at));
+                if !config.raft.enabled && offset < self.queues.next_offset(topic, queue_id) {
+                    self.unindexed.push(at);
+                    self.diverged_queues.insert((topic, queue_id));
+                }
                 self.queues.advance_next_offset(topic, queue_id, offset + 1);
                 self.light.reserve(at, record.topic, &[record.properties]);
             }

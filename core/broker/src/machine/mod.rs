@@ -125,8 +125,7 @@ pub struct Broker<S: Store> {
     /// On a Raft leader, the responses whose table changes are not yet in an entry.
     #[cfg(feature = "raft")]
     pub(crate) commit_waiters: alloc::vec::Vec<PendingAck<S::LogSlice>>,
-    /// The responses that start jobs, each with the version of the offset table that must be saved first.
-    pub(crate) save_waiters: alloc::vec::Vec<(skylark_core::backend::table_writer::Version, Call, Reply<S::LogSlice>)>,
+    pub(crate) save_waiters: alloc::vec::Vec<crate::commit::SaveWaiter<S::LogSlice>>,
     pub(crate) deferred: Deferred,
     pub(crate) expiry: Expiry,
     pub(crate) retention: RetentionState,

@@ -81,6 +81,10 @@ impl<S: Store> Broker<S> {
         None
     }
 
+    pub(crate) fn is_raft_lagging(&self) -> bool {
+        false
+    }
+
     pub(crate) fn raft_unready_reason(&self) -> Option<&'static str> {
         None
     }

@@ -45,6 +45,11 @@ impl<S: Store> Broker<S> {
         }
     }
 
+    /// Returns whether this broker is a Raft node whose log or tables are incomplete.
+    pub(crate) fn is_raft_lagging(&self) -> bool {
+        self.replication.raft.as_ref().is_some_and(|node| node.raw().is_none() || node.is_lagging())
+    }
+
     /// Returns whether this broker is a Raft node that does not serve as the master.
     pub(crate) fn is_raft_follower(&self) -> bool {
         self.replication.raft.as_ref().is_some_and(|node| !node.is_serving())

@@ -11,7 +11,7 @@ use skylark_core::output::ServerEvent;
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::body::activity::{ActivityTable, GroupActivity};
 use skylark_core::wire::reply::Reply;
-use skylark_core::wire::request::{Body, Group, QueueRef, Request};
+use skylark_core::wire::request::{Body, Group, LastRead, QueueRef, Request};
 use skylark_core::wire::types::TopicConfig;
 
 use crate::World;
@@ -372,6 +372,66 @@ fn default_group_keeps_and_reports_the_jobs_that_no_worker_matches() {
     assert_eq!(fixture.unmatched(), 10);
     fixture.join(Kind::Worker, "T", "BB");
     assert_eq!((fixture.finish(10), fixture.unmatched()), (Ok(()), 0));
+}
+
+#[test]
+fn default_group_skips_no_job_after_it_is_deleted_under_its_workers() {
+    let mut fixture = Fixture::new(DEFAULT_GROUP);
+    fixture.has_failures = false;
+    fixture.join(Kind::Worker, "T", "a");
+    fixture.run(2000);
+    for broker in fixture.masters() {
+        fixture.world.request(broker, Request::Group(Group::Delete { group: DEFAULT_GROUP, clean_offset: true }));
+    }
+    fixture.send(10, &[("T", "b"), ("T", "a")]);
+    fixture.run(5000);
+    fixture.join(Kind::Worker, "T", "b");
+    assert_eq!(fixture.finish(30), Ok(()));
+}
+
+#[test]
+fn consumers_commit_before_its_heartbeat_keeps_the_popped_messages() {
+    let mut fixture = Fixture::new("G");
+    (fixture.has_failures, fixture.stuck) = (false, Some("T a 0".into()));
+    let (worker, _) = fixture.join(Kind::Worker, "T", "a");
+    fixture.send(1, &[("T", "a")]);
+    fixture.run(3000);
+    let last_read = Some(LastRead { age_ms: 0, message: None });
+    for (broker, queue_id) in fixture.masters().into_iter().flat_map(|broker| (0..4).map(move |id| (broker, id))) {
+        let queue = QueueRef { topic: "T", queue_id };
+        let Some(Reply::Offset(offset)) = fixture.world.request(broker, Request::MaxOffset(queue)) else { panic!() };
+        fixture.world.request(broker, Request::UpdateOffset { group: "G", queue, offset, last_read });
+    }
+    fixture.world.kill(worker);
+    fixture.stuck = None;
+    fixture.join(Kind::Worker, "T", "a");
+    fixture.run(30_000);
+    assert_eq!(fixture.done.len(), 1);
+}
+
+#[test]
+fn claim_from_an_earlier_term_blocks_no_pop() {
+    let mut fixture = Fixture::with_raft("G");
+    let depose = |fixture: &mut Fixture| {
+        let leader = fixture.masters()[0];
+        fixture.world.isolate(leader, &[1, 2, 3]);
+        fixture.run(6000);
+        fixture.world.blocked.clear();
+        fixture.run(6000);
+        fixture.masters()[0]
+    };
+    let first = fixture.masters()[0];
+    fixture.join(Kind::Pull, "T", "a");
+    fixture.run(3000);
+    assert_ne!(depose(&mut fixture), first);
+    // The first member releases two of its queues, but only at the new leader.
+    fixture.join(Kind::Worker, "T", "a");
+    fixture.run(30_000);
+    assert!((0..20).any(|_| depose(&mut fixture) == first), "the first leader was never elected again");
+    fixture.has_failures = false;
+    fixture.send(16, &[("T", "a")]);
+    fixture.run(30_000);
+    assert!(fixture.starts.values().all(|starts| *starts > 0), "{:?}", fixture.starts);
 }
 
 #[test]

@@ -83,6 +83,8 @@ impl<S: Store> Broker<S> {
         self.out.push_back(Output::Event(ServerEvent::BecameFollower { term: node.meta.term }));
         self.restart = None;
         self.lanes.on_leadership_lost();
+        // The members release their queues at the next leader. A claim that stayed here would block pops in a later term.
+        (self.clients.claims, self.clients.pullers) = Default::default();
         self.reset_edge_contacts();
         self.deferred.timer.roll_back();
         self.deferred.request_rescan();
