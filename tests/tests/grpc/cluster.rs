@@ -148,6 +148,33 @@ fn forwarded_call_is_authorized_by_its_destination() {
 }
 
 #[test]
+fn forwarded_lite_receive_is_checked_against_the_clients_address() {
+    let (a, _b, Cluster { namesrv, .. }) = &two_brokers(USERS);
+    for line in [
+        "topic create inbox --type LITE --broker a",
+        "group create g --attribute lite.bind.topic=inbox",
+        "admin createUser -c DefaultCluster -u alice -p s3cret",
+        "admin createAcl -c DefaultCluster -s User:alice -r Topic:inbox -a Sub -i 127.0.0.0/8",
+        "admin updateAcl -c DefaultCluster -s User:alice -r Group:g -a Sub",
+    ] {
+        cli(&namesrv.namesrv, line);
+    }
+    let alice = |address| {
+        let client = Client::connect(&a.broker).with_id("subscriber").with_user("alice", "s3cret");
+        client.with_header("x-skylark-forwarded-for", address)
+    };
+    let subscribe = Proto::new().message(2, &resource("inbox")).message(3, &resource("g"));
+    call_ok(&alice("127.0.0.2"), "SyncLiteSubscription", &subscribe.string(4, "ann").string(4, "bob"));
+    let send_to = |name| send_ok(&admin(&a.broker), "inbox", name, &Proto::new().int(6, 5).string(21, name));
+    send_to("ann");
+    assert_eq!(receive_ids(&alice("127.0.0.2"), "g", "inbox"), ["ann"]);
+    send_to("bob");
+    let response = alice("192.0.2.1").call("ReceiveMessage", &receive("g", "inbox", 60_000, 20_000));
+    assert!(response.code() != OK && response.remark().contains("no permission"), "{}", response.remark());
+    assert!(response.received().is_empty());
+}
+
+#[test]
 fn follower_passes_calls_to_its_leader_and_routes_follow_a_failover() {
     let mut group = Cluster::raft(3);
     let address = |group: &Cluster, id| group.node(id).broker.clone();

@@ -49,6 +49,13 @@ pub(super) async fn bind(host: &impl Host, group: &str, topic: &str) -> Result<(
     submit(host, change(host, SubscriptionAction::Add, group, topic)).await
 }
 
+/// Checks that the client may read these lite topics. The broker's own check does not know the address of a forwarded client
+/// (RPC-16).
+pub(super) fn permit(host: &impl Host, group: &str, topic: &str, lite_topics: Vec<String>) -> Result<(), Status> {
+    let body = encode(SubscriptionChange { lite_topics, ..change(host, SubscriptionAction::Add, group, topic) });
+    Ok(host.permit(&Request::Lite(Lite::Subscribe { changes: Body(&body) }))?)
+}
+
 /// Ends the client's subscriptions if `group` is a lite group, including those that it made through another broker.
 pub(crate) fn leave(host: &impl Host, group: &str) {
     if let Some(lite) = super::group_settings(host, group).lite {

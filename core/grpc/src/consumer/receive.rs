@@ -103,6 +103,10 @@ async fn try_receive<H: Host>(host: &H, request: ReceiveMessageRequest) -> Resul
             Err(if is_go_push { Status::ok() } else { Status::new(Code::MessageNotFound, "no new message") })
         }
         Reply::Delivered(delivered) => {
+            if !reads_whole_topic && !host.metadata().forwarded_for.is_empty() {
+                let names = delivered.messages.iter().filter_map(|message| message.lite.clone());
+                lite::permit(host, group, topic, names.collect())?;
+            }
             let broker = host.view(|view| view.name().into());
             let (group, topic) = (group.into(), resource.cloned().unwrap_or_default());
             Ok(Received::new(host, Batch { broker, group, topic, invisible_ms, is_renewed: renew, delivered }))
