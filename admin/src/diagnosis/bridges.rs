@@ -35,7 +35,7 @@ pub(super) fn check(survey: &Survey, problems: &mut Vec<Problem>) {
             BridgeState::Stopped => (
                 "bridge-stopped",
                 "is not running",
-                "start it, or release the messages that it holds with `skylark bridge --remove`",
+                "start it, or release the messages that it holds with `skylark bridge --bridge-name NAME --remove`",
             ),
         };
         let error = worst.error.as_ref().filter(|_| worst.state != BridgeState::Stopped);

@@ -154,6 +154,16 @@ impl Bridge {
         (brokers.map(|broker| &*broker.name), routes.replaced(topic))
     }
 
+    /// Returns the brokers in the routes of the source topics, with repetitions.
+    pub fn source_brokers(&self) -> impl Iterator<Item = &str> {
+        let sides = [(Side::Local, &self.config().outbound), (Side::Remote, &self.config().inbound)];
+        let routes = sides.into_iter().flat_map(|(side, mappings)| {
+            let routes = &self.cx.clusters[side as usize].routes;
+            mappings.iter().filter_map(|mapping| routes.get(&mapping.source.topic))
+        });
+        routes.flat_map(|route| &route.brokers).map(|broker| &*broker.name)
+    }
+
     /// Retries everything now. Call this when the network may have returned.
     pub fn wake(&mut self, now: Now) {
         for cluster in &mut self.cx.clusters {

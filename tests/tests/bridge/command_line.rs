@@ -18,7 +18,9 @@ fn bridge_drains_serves_metrics_and_is_removed() {
         format!("bridge -n {local} --bridge-name shop --bridge-to tcp://{remote} --bridge-out orders {}", link.flag());
     for total in [0, 1000, 1100] {
         load.send_up_to(total, || edge.broker.clone());
-        stdout(&format!("{line} --drain"));
+        let output = run(&format!("{line} --drain"));
+        let names_its_source = String::from_utf8_lossy(&output.stderr).contains("the drain read from broker-a.");
+        assert!(output.status.success() && names_its_source, "{output:?}");
         let expected = Audit { source: total, lost: 0, duplicates: 0, reordered_queues: 0 };
         assert_eq!(load.audit(&edge.broker, &center.broker), expected);
     }

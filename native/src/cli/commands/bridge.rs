@@ -34,7 +34,7 @@ use crate::server::traits::Registration;
     secrets in a file, or in SKYLARK_BRIDGE_SECRET_KEY or SKYLARK_BRIDGE_TOKEN. See docs/operate/bridge.md."
 )]
 pub(crate) struct Bridge {
-    /// Exit once every message is copied. The exit code is 1 if the bridge is stopped before that, or could not copy a
+    /// Exit once every message is copied, except delayed ones that are not due. The exit code is 1 if the bridge is stopped before that, or could not copy a
     /// message.
     #[arg(long)]
     drain: bool,
@@ -98,9 +98,17 @@ impl Bridge {
             () = shutdown.wait() => false,
             () = bridge.caught_up(), if self.drain => true,
         };
-        let status = bridge.status();
+        let (status, sources) = (bridge.status(), bridge.source_brokers());
         bridge.stop().await;
         let result = self.report(&status, is_drained);
+        if is_drained {
+            // Nothing tells the bridge of a stopped broker that its NameServers have forgotten.
+            eprint_line!(
+                "note: the drain read from {}. Drain again if a stopped broker has these topics, or once their delayed \
+                 messages are due. To remove the bridge, repeat its name with --remove",
+                skylark_tools::terminal::escape::line(&sources.join(", "))
+            );
+        }
         let scope = Scope { cluster: None, json: false, connection: self.local };
         if is_drained && let Err(error) = record_replaced(&scope, &bridge).await {
             eprint_line!(

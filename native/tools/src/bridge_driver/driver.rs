@@ -138,6 +138,13 @@ impl RunningBridge {
         topics.collect()
     }
 
+    /// Returns the sorted names of the brokers that the bridge reads from.
+    pub fn source_brokers(&self) -> Vec<String> {
+        let state = self.0.lock();
+        let names: std::collections::BTreeSet<&str> = state.machine.source_brokers().collect();
+        names.into_iter().map(String::from).collect()
+    }
+
     /// Commits the bridge's progress and closes its connections. The state machine limits the time that this takes.
     pub async fn stop(&self) {
         self.0.with(|state, now| state.machine.handle_stop(now));
