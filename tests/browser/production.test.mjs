@@ -22,6 +22,8 @@ test("three hosts lose no message through the loss and the replacement of each",
     symlinkSync(join(root, "target/npm/skylark-mq"), join(dir, "node_modules/skylark-mq"));
     writeFileSync(join(dir, "app.mjs"), guide.localize(page["Connect an application"].scripts[0]));
     await guide.run(`"${process.execPath}" app.mjs`);
+    const npx = `"${process.execPath}" node_modules/skylark-mq/up/main.js`;
+    await guide.run(`SHOP_PASSWORD=SHOP-SECRET ${npx} apply shop.json`);
 
     for (const number of [1, 2]) {
       await ssh(number, "kill");

@@ -1,5 +1,6 @@
 // Connects the commands that administer a running server.
 
+import { readFile } from "node:fs/promises";
 import process from "node:process";
 import { openCommands } from "../commands.js";
 import type { Operator } from "../operator-types.js";
@@ -9,12 +10,24 @@ export const REMOTE_FLAGS = { namesrv: { type: "string", short: "n" }, help: { t
 export const REMOTE_HELP = `  -n, --namesrv <ADDRESS>  HOST:PORT or URL of the NameServer [env: NAMESRV_ADDR] [default: 127.0.0.1:9876]
   -h, --help               Print help
 
-If the server has users, set ROCKETMQ_ACCESS_KEY and ROCKETMQ_SECRET_KEY to those of a super user.`;
+If the server has users, set ROCKETMQ_ACCESS_KEY and ROCKETMQ_SECRET_KEY to those of a super user.
+For TLS, set SKYLARK_TLS_ENABLE=true, and SKYLARK_TLS_CLIENT_TRUST_CERT_PATH to the file of a private CA.`;
 
 /** Returns the operator of the server that `--namesrv` or the environment names. */
 export async function openOperator(namesrv: string | undefined): Promise<Operator> {
   const { NAMESRV_ADDR, ROCKETMQ_ACCESS_KEY: accessKey, ROCKETMQ_SECRET_KEY: secretKey } = process.env;
   const addresses = (namesrv ?? (NAMESRV_ADDR || "127.0.0.1:9876")).match(/[^;,\s]+/g) ?? [];
   const urls = addresses.map((address) => (address.includes("://") ? address : `tcp://${address}`));
-  return (await openCommands(urls, { accessKey, secretKey })).operator;
+  return (await openCommands(urls, { accessKey, secretKey, ...(await tlsOptions()) })).operator;
+}
+
+/** Reads the variables that the native commands read, and that `skylark config init` writes to admin.env. */
+async function tlsOptions(): Promise<{ tls?: true; ca?: string }> {
+  const { SKYLARK_TLS_ENABLE: isEnabled, SKYLARK_TLS_CLIENT_TRUST_CERT_PATH: path } = process.env;
+  if (isEnabled !== "true") return {};
+  if (!path) return { tls: true };
+  const ca = await readFile(path, "utf8").catch((error: Error) => {
+    throw new Error(`cannot read the CA: ${error.message}; check SKYLARK_TLS_CLIENT_TRUST_CERT_PATH`);
+  });
+  return { tls: true, ca };
 }
