@@ -207,10 +207,10 @@ impl FanOut {
             self.targets.extract_if(.., |target| unreachable.contains(&target.address) && is_member(&target.name));
         let missed = self.missed.extract_if(.., |(name, _)| is_member(name)).map(|(name, _)| name);
         for name in down.map(|target| target.name).chain(missed) {
-            if has_owner || name == view.owner() {
+            if has_owner {
                 cmd.note_catch_up(&name);
             } else {
-                cmd.note(format!("warning: {name} is unavailable, and gets the change only once {} is back too; if it returns first, repeat the command", view.owner()));
+                cmd.note(format!("{name} is unavailable, and gets the change from a NameServer when it returns; if that has restarted meanwhile, or either is older than 0.2.0, repeat the command"));
             }
         }
         Ok(())

@@ -149,6 +149,15 @@ impl Session {
         })
     }
 
+    /// Returns whether one of the authenticated frames must wait; see [`AccessControl::must_hold`].
+    pub fn must_hold(&self, buf: &[u8]) -> bool {
+        let Some(auth) = self.auth.as_ref().filter(|auth| auth.access.is_initial_user_unconfirmed()) else {
+            return false;
+        };
+        let mut requests = (0..auth.principals.len()).filter_map(|at| self.signer(at).zip(self.frames.get(at, buf)));
+        requests.any(|(principal, frame)| auth.access.must_hold(principal, frame.code()))
+    }
+
     /// Returns the unverified token at which [`Self::authenticate`] has paused.
     pub fn pending_token<'a>(&'a self, buf: &'a [u8]) -> Option<&'a [u8]> {
         self.frames.get(self.auth.as_ref()?.principals.len(), buf).map(|frame| frame.body())

@@ -191,6 +191,35 @@ fn without_the_owner_only_lockouts_and_automatic_creation_work() {
 }
 
 #[test]
+fn servers_that_missed_a_lockout_learn_it_without_the_owner() {
+    let (mut cluster, operator) = two_brokers();
+    let late = cluster.start_broker("late", "");
+    operator.settled(4);
+    assert!(signs_in(&late.broker, "app", "first") && late.stop().success());
+    cluster.kill(0);
+    operator.settled(2);
+    operator.run("user update app --status disable");
+    // The catalog's row still has the enabled user.
+    fs::remove_dir_all(cluster.dir.join("namesrv")).expect("remove the NameServer's data");
+    cluster.kill_and_restart_namesrv();
+    let wait_for_lockout = |server: &str| {
+        let line = format!("admin getUser -u app -b {server} --access-key app --secret-key first");
+        wait_for("the lockout", TIMEOUT, || run(server, &line).stderr.contains("is disabled").then_some(()));
+    };
+    wait_for_lockout(&operator.0);
+    cluster.kill(1);
+    let late = cluster.start_broker("late", "");
+    wait_for_lockout(&late.broker);
+    cluster.start(0);
+    wait_for_lockout(&cluster.node(0).broker);
+    cluster.start(1);
+    assert_eq!(operator.settled(4)["overrides"], json!([]));
+    operator.run("user update app --status enable");
+    operator.settled(4);
+    assert!(signs_in(&late.broker, "app", "first") && signs_in(&operator.0, "app", "first"));
+}
+
+#[test]
 fn restored_owner_undoes_nothing_and_yields_to_its_successor() {
     let (mut cluster, operator) = two_brokers();
     operator.run("user create leaver --password leaver-secret");

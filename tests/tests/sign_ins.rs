@@ -5,6 +5,7 @@ use std::time::Duration;
 use skylark_tests::grpc::{Client, requests};
 use skylark_tests::{Cluster, Connection, metrics, wait_for};
 
+use crate::catalog::signs_in;
 use crate::cli_status::{run, run_ok, wait_for_status};
 use crate::differences::ADMIN;
 use crate::front_door::{USERS, start_with_doors};
@@ -105,7 +106,7 @@ fn deleting_the_initial_user_warns_that_it_returns() {
 }
 
 #[test]
-fn empty_namesrv_refuses_the_initial_password_after_a_change() {
+fn empty_namesrv_keeps_no_user_that_the_former_initial_password_created() {
     let mut cluster = Cluster::builder().masters(1).shared_settings(USERS).start();
     let namesrv = cluster.namesrv.namesrv.clone();
     wait_for_status(&namesrv, ADMIN, 0, &[]);
@@ -115,12 +116,13 @@ fn empty_namesrv_refuses_the_initial_password_after_a_change() {
     std::fs::remove_dir_all(cluster.dir.join("namesrv")).expect("remove the NameServer's data");
     cluster.kill_and_restart_namesrv();
     let intrude = format!("admin createUser -b {namesrv} -u intruder -p secret -t Super {ADMIN}");
-    let refusal = run(&namesrv, &intrude).stderr;
-    assert!(refusal.contains("can only list brokers"), "{refusal}");
-    // A first start looks the same, and its script may wait for the NameServer.
-    run_ok(&namesrv, &format!("admin clusterList {ADMIN}"));
+    // Without a running broker, this looks like the script of a first start.
+    run_ok(&namesrv, &intrude);
 
     cluster.start(0);
     wait_for_status(&namesrv, "--access-key admin --secret-key changed", 0, &[]);
     assert!(run(&namesrv, &intrude).stderr.contains("check signature failed"));
+    assert!(!signs_in(&namesrv, "intruder", "secret"));
+    let is_logged = || cluster.namesrv.stderr().contains("accepted a former initial password");
+    wait_for("the warning", TIMEOUT, || is_logged().then_some(()));
 }

@@ -1,7 +1,7 @@
 //! A NameServer's copies of its clusters' catalogs, which it keeps only in memory.
 //!
 //! The NameServer takes rows from any broker and passes them to the others. It also passes each broker's report to the
-//! owner. From the rows, it learns the users, the homes of lite topics, and the topics of the brokers that are down.
+//! owner, and the lockouts in it to everyone. From the rows, it learns the users, the homes of lite topics, and the topics of the brokers that are down.
 
 use alloc::sync::Arc;
 
@@ -10,10 +10,12 @@ use skylark_core::backend::Table;
 use skylark_core::catalog::{self, Catalog, HAS_CATALOG, MAX_STATUS_WAITERS, STATUS_WAIT_MS, WATCH_MS, seal};
 use skylark_core::ids::{Call, ConnId};
 use skylark_core::ordered::{OrdMap, OrdSet};
-use skylark_core::output::Output;
+use skylark_core::output::{Output, ServerEvent};
 use skylark_core::prelude::*;
 use skylark_core::time::Instant;
-use skylark_core::wire::body::catalog::{CatalogStatus, Kind, Report, Row, StoreMark, SyncRequest, SyncResponse};
+use skylark_core::wire::body::catalog::{
+    CatalogStatus, Kind, Report, ReportItem, Row, StoreMark, SyncRequest, SyncResponse,
+};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::CatalogRequest;
@@ -43,6 +45,8 @@ pub(super) struct Catalogs {
     stores: OrdMap<String, (ConnId, StoreMark)>,
     /// The users whose rows may be stale; see [`NameServer::may_be_stale`].
     withheld_users: OrdSet<String>,
+    /// The reported lockouts that the owner has yet to adopt, by cluster and user. They outlast their brokers' connections.
+    lockouts: OrdMap<(String, String), ReportItem>,
     /// The number of reports received so far.
     report_count: u64,
     /// The status requests that wait for a cluster's version, each with its deadline.
@@ -243,6 +247,9 @@ impl NameServer {
             self.merge_catalog(&request);
             response.report = self.exchange_reports(conn, &request, body.len());
             self.record_store(conn, &request);
+            self.record_lockouts(&request);
+            response.lockouts = self.pending_lockouts(cluster);
+            response.lockouts.iter().for_each(|lockouts| self.apply_lockouts(cluster, lockouts));
         }
         if is_first {
             self.copy_withheld_users();
@@ -321,12 +328,55 @@ impl NameServer {
         Some(report)
     }
 
+    /// Adds the lockouts in the sender's report, and drops those that its rows have ended.
+    fn record_lockouts(&mut self, SyncRequest { cluster, report, .. }: &SyncRequest) {
+        let Catalogs { copies, lockouts, .. } = &mut self.catalogs;
+        let Some(copy) = copies.get(cluster) else { return };
+        lockouts.retain(|(of, _), item| of != cluster || copy.is_pending_lockout(item));
+        let mut has_news = false;
+        for item in report.iter().flat_map(|report| &report.items).filter(|item| copy.is_pending_lockout(item)) {
+            let known = lockouts.entry((cluster.clone(), item.name.clone())).or_insert_with(|| item.clone());
+            (known.value, has_news) = (Users::restrict(known.value.as_ref(), item.value.as_ref()), true);
+        }
+        self.catalogs.announce(cluster, |_| has_news);
+    }
+
+    /// Returns up to a page of lockouts, for the servers that missed them while the owner was down (CAT-2).
+    fn pending_lockouts(&self, cluster: &str) -> Option<Report> {
+        let mut bytes = 0;
+        let fits = |item: &&ReportItem| {
+            bytes += 64 + item.name.len() + item.value.as_ref().map_or(0, |value| value.0.len());
+            bytes <= catalog::PAGE_BYTES
+        };
+        let lockouts = self.catalogs.lockouts.iter().filter(|((of, _), _)| of == cluster).map(|(_, item)| item);
+        let items: Vec<ReportItem> = lockouts.take_while(fits).cloned().collect();
+        (!items.is_empty()).then(|| Report { items, ..Report::default() })
+    }
+
+    /// Restricts this NameServer's own users, unless another cluster may have a user with the same name.
+    fn apply_lockouts(&mut self, cluster: &str, lockouts: &Report) {
+        if self.live.values().any(|live| live.identity.cluster != cluster) {
+            return;
+        }
+        for item in &lockouts.items {
+            let own = self.access.users().value(&item.name);
+            let after = Users::restrict(own.as_ref(), item.value.as_ref());
+            if after != own {
+                AccessControl::copy_user(&mut self.access, &item.name, &Users::from_value(after.as_ref()));
+                self.save_users();
+            }
+        }
+    }
+
     fn merge_catalog(&mut self, request: &SyncRequest) {
         let copy = self.catalogs.copies.entry(request.cluster.clone()).or_default();
         let has_new_head = copy.merge_head(&request.stamp.head);
         let merged: Vec<&Arc<Row>> = request.rows.iter().filter(|row| copy.merge(row)).collect();
         if has_new_head || !merged.is_empty() {
             self.catalogs.announce(&request.cluster, |_| true);
+        }
+        for row in &merged {
+            self.check_first_start(row);
         }
         let has_own_users = self.access.users().len() > 1;
         for row in &merged {
@@ -372,8 +422,32 @@ impl NameServer {
 
     /// Returns whether a user's row may lack changes from a rollback. The row is complete once every member has reported.
     fn may_be_stale(&self, row: &Row) -> bool {
-        let started_at = self.now.wall.0 - self.now.mono.ms_since(self.started_at) as i64;
-        row.definition.is_some() && row.written_at.max(row.restricted_at) < started_at && self.has_outdated_member()
+        row.definition.is_some() && self.precedes_start(row) && self.has_outdated_member()
+    }
+
+    fn precedes_start(&self, row: &Row) -> bool {
+        row.written_at.max(row.restricted_at) < self.now.wall.0 - self.now.mono.ms_since(self.started_at) as i64
+    }
+
+    /// Deletes the users that the catalog lacks if `row` shows that this NameServer has accepted a former initial password.
+    fn check_first_start(&mut self, row: &Row) {
+        let initial = self.config.auth.initial_user.as_ref();
+        let Some(initial) = initial.filter(|user| row.kind == Kind::User && user.access_key == row.name) else {
+            return;
+        };
+        let mut values = row.definition.iter().chain(row.hosts().map(|(_, value)| value));
+        // The first broker brings its catalog before it registers.
+        let is_earlier = self.live.is_empty() || row.written_at > 0 && self.precedes_start(row);
+        let is_outdated = is_earlier && !values.any(|value| Users::from_value(Some(value)).accepts(initial));
+        if !core::mem::take(&mut self.assumes_first_start) || !is_outdated {
+            return;
+        }
+        let is_local = |name: &&str| self.catalogs.copies.values().all(|copy| copy.get(Kind::User, name).is_none());
+        let deleted_users: Vec<String> = self.access.users().names().filter(is_local).map(String::from).collect();
+        for name in &deleted_users {
+            AccessControl::copy_user(&mut self.access, name, &Users::default());
+        }
+        self.out.push_back(Output::Event(ServerEvent::InitialPasswordOutdated { deleted_users }));
     }
 
     fn copy_withheld_users(&mut self) {

@@ -89,6 +89,8 @@ pub struct NameServer {
     conn_addrs: OrdMap<ConnId, ConnAddrs>,
     kv: Kv,
     access: Arc<AccessControl>,
+    /// Whether the initial password is valid only because no broker registered during the warm-up.
+    assumes_first_start: bool,
     table_writer: TableWriter,
     now: Now,
     /// The id of the last request sent to a broker.
@@ -114,6 +116,7 @@ impl NameServer {
     pub fn new(config: NamesrvConfig, now: Now) -> Self {
         let mut namesrv = Self {
             access: initial_access(&config, Users::default()),
+            assumes_first_start: false,
             table_writer: TableWriter::default(),
             now,
             config,
@@ -178,6 +181,18 @@ impl NameServer {
         }
     }
 
+    /// Returns the time at which the initial user's requests stop waiting for a broker. Every running broker has then had time
+    /// to bring its catalog, and the script of a first start has not timed out.
+    fn initial_user_deadline(&self) -> Option<Instant> {
+        self.access.is_initial_user_unconfirmed().then(|| self.started_at.plus_ms(self.config.warm_up_ms))
+    }
+
+    fn confirm_initial_user(&mut self) {
+        if AccessControl::confirm_initial_user(&mut self.access) {
+            self.publish_access();
+        }
+    }
+
     fn finish(&mut self, call: Call, result: HandlerResult) {
         if let Some(reply) = result.unwrap_or_else(|refusal| Some(Reply::Refused(refusal))) {
             self.out.push_back(Output::Reply { call, reply });
@@ -204,9 +219,7 @@ impl NameServer {
         self.update_homes(broker);
         // A broker sends its catalog before it registers.
         self.stop_awaiting_users();
-        if AccessControl::confirm_initial_user(&mut self.access) {
-            self.publish_access();
-        }
+        self.confirm_initial_user();
         let identity = self.update_departed(now, broker, displaced.as_deref());
         let expiry_ms = broker.heartbeat_timeout_ms.and_then(|ms| u64::try_from(ms).ok()).filter(|ms| *ms > 0);
         let live = LiveBroker { conn, last_seen_at: now.mono, expiry_ms: expiry_ms.unwrap_or(EXPIRY_MS), identity };
@@ -456,6 +469,10 @@ impl Machine for NameServer {
             }
         }
         if HAS_CATALOG {
+            if self.initial_user_deadline().is_some_and(|deadline| deadline <= now.mono) {
+                self.assumes_first_start = true;
+                self.confirm_initial_user();
+            }
             self.resume_exchanges();
             self.finish_catalog_waiters();
         }
@@ -467,6 +484,10 @@ impl Machine for NameServer {
 
     fn poll_timeout(&self) -> Option<Instant> {
         let save = self.table_writer.deadline(true).filter(|_| self.config.persistent);
-        save.into_iter().chain([self.next_scan_at]).chain(self.catalogs.deadline()).min()
+        save.into_iter()
+            .chain([self.next_scan_at])
+            .chain(self.catalogs.deadline())
+            .chain(self.initial_user_deadline())
+            .min()
     }
 }

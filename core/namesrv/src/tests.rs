@@ -62,6 +62,31 @@ fn starting_peer_does_not_report_a_topic_as_missing() {
 }
 
 #[test]
+fn initial_user_waits_for_the_first_broker_or_the_end_of_the_warm_up() {
+    use skylark_core::auth::{AuthConfig, Principal};
+    use skylark_core::wire::codes::request::{AUTH_CREATE_USER, GET_BROKER_CLUSTER_INFO};
+    use skylark_core::wire::sign::Credentials;
+
+    let start = || {
+        let [initial_user, inner] = ["admin", "inner"].map(|name| Some(Credentials::new(name, "secret")));
+        let auth = AuthConfig { authentication: true, initial_user, inner, ..AuthConfig::default() };
+        NameServer::new(NamesrvConfig { auth, ..NamesrvConfig::default() }, NOW)
+    };
+    let holds = |namesrv: &NameServer, code| namesrv.access().must_hold(&Principal::User("admin".into()), code);
+    let mut namesrv = start();
+    assert!(holds(&namesrv, AUTH_CREATE_USER) && !holds(&namesrv, GET_BROKER_CLUSTER_INFO));
+    assert!(register(&mut namesrv, 1, "a", "10.0.0.1:10911"));
+    assert!(!holds(&namesrv, AUTH_CREATE_USER));
+
+    let mut namesrv = start();
+    assert_eq!(namesrv.poll_timeout(), Some(NOW.mono.plus_ms(3000)));
+    for (ms, is_held) in [(2999, true), (3000, false)] {
+        namesrv.handle_timeout(Now { mono: NOW.mono.plus_ms(ms), ..NOW });
+        assert_eq!(holds(&namesrv, AUTH_CREATE_USER), is_held);
+    }
+}
+
+#[test]
 fn unregister_with_wrong_name_keeps_broker_tracked() {
     let mut namesrv = NameServer::new(NamesrvConfig::default(), NOW);
     assert!(register(&mut namesrv, 1, "a", "10.0.0.1:10911"));

@@ -111,8 +111,8 @@ impl AccessControl {
         }
     }
 
-    /// Creates the state of a NameServer that gets its users from the brokers. If `users` lacks the initial user, that user
-    /// can only look for brokers until [`Self::confirm_initial_user`], because its password may have been changed (SEC-5).
+    /// Creates the state of a NameServer that gets its users from the brokers. If `users` lacks the initial user, that user is
+    /// unconfirmed, because its password may have been changed (SEC-5).
     pub fn awaiting_users(config: AuthConfig, users: Users) -> Self {
         let is_unconfirmed = |user: &Credentials| {
             let is_inner = config.inner.as_ref().is_some_and(|inner| inner.access_key == user.access_key);
@@ -122,14 +122,19 @@ impl AccessControl {
         Self { awaits_users: true, is_initial_user_unconfirmed, ..Self::new(config, "", users) }
     }
 
-    /// Records that a broker has brought the cluster's users, and returns whether that is a change.
+    pub fn is_initial_user_unconfirmed(&self) -> bool {
+        self.is_initial_user_unconfirmed
+    }
+
+    /// Stops holding the initial user's requests, and returns whether that is a change.
     pub fn confirm_initial_user(access: &mut Arc<Self>) -> bool {
         access.is_initial_user_unconfirmed && core::mem::take(&mut Arc::make_mut(access).is_initial_user_unconfirmed)
     }
 
-    /// Refuses the unconfirmed initial user. Without brokers, the permitted requests reveal nothing.
-    fn check_confirmed(&self, principal: &Principal, code: i32) -> Result<(), Refusal> {
-        let (Principal::User(name), Some(initial)) = (principal, &self.config.initial_user) else { return Ok(()) };
+    /// Returns whether the driver must hold a request, and authenticate it again after [`Self::confirm_initial_user`]. Lookups
+    /// pass, because they reveal nothing before a broker has registered.
+    pub fn must_hold(&self, principal: &Principal, code: i32) -> bool {
+        let (Principal::User(name), Some(initial)) = (principal, &self.config.initial_user) else { return false };
         let is_lookup = matches!(
             code,
             request::GET_BROKER_CLUSTER_INFO
@@ -137,11 +142,7 @@ impl AccessControl {
                 | request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER
                 | request::GET_DEPARTED_BROKERS
         );
-        if **name != initial.access_key || is_lookup || self.config.authn_exempt.contains(&code) {
-            return Ok(());
-        }
-        let remark = format!("User:{name} can only list brokers yet; start one, or sign with the inner credentials");
-        Err(Refusal::new(Code::SYSTEM_BUSY, format!("{remark}. {AWAITS_USERS}")))
+        self.is_initial_user_unconfirmed && **name == initial.access_key && !is_lookup
     }
 
     /// Sets whether a missing user may still arrive with the catalog, and returns whether that is a change.
@@ -317,9 +318,6 @@ impl AccessControl {
         request: &Request<'_>,
         on_granted: &OnGranted<'_>,
     ) -> Result<(), Refusal> {
-        if self.is_initial_user_unconfirmed {
-            self.check_confirmed(principal, request.code())?;
-        }
         let restricted = self.restricted_caller(principal, peer_ip);
         if matches!(restricted, Ok(None)) {
             return Ok(());

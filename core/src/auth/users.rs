@@ -183,6 +183,11 @@ impl Users {
         self.get(name).map(|user| &user.secret) == other.get(name).map(|user| &user.secret)
     }
 
+    /// Returns whether an enabled user has these credentials.
+    pub fn accepts(&self, credentials: &Credentials) -> bool {
+        self.get(&credentials.access_key).is_some_and(|user| user.enabled && user.secret == credentials.secret)
+    }
+
     pub fn is_super(&self, name: &str) -> bool {
         self.get(name).is_some_and(|user| user.is_super)
     }

@@ -91,6 +91,11 @@ impl Catalog {
         Some(draft)
     }
 
+    /// Returns whether `item` is a lockout that no cluster-wide change in this copy has adopted or overtaken.
+    pub fn is_pending_lockout(&self, item: &ReportItem) -> bool {
+        item.locked_out_at.is_some() && self.get(Kind::User, &item.name).is_some_and(|row| row.written_at == item.base)
+    }
+
     /// Returns the changes that remove a retired broker from the other rows.
     pub fn without_broker(&self, broker: &str) -> Vec<Draft> {
         // The remaining brokers may now agree on a value.

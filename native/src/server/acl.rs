@@ -11,6 +11,7 @@ use skylark_core::auth::{AccessControl, Token, TokenConfig, tokens_disabled};
 use skylark_core::session::Session;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;
+use tokio::sync::Notify;
 
 use crate::clock::Clock;
 use crate::jwt::Verifier;
@@ -39,6 +40,7 @@ pub struct SharedAcl {
     /// Incremented on every update.
     version: AtomicU64,
     access: Mutex<Option<Arc<AccessControl>>>,
+    changed: Notify,
     verifier: Option<Verifier>,
     max_subject_connections: usize,
 }
@@ -55,6 +57,7 @@ impl SharedAcl {
     pub fn set(&self, access: &Arc<AccessControl>) {
         *self.access.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(access));
         self.version.fetch_add(1, Ordering::Release);
+        self.changed.notify_waiters();
     }
 
     /// Returns whether authentication is enabled.
@@ -133,6 +136,18 @@ impl ConnAcl {
             for (frame, refusal) in session.refused_signatures(frames) {
                 SignIn(Protocol::Remoting, self.peer_ip).refuse_frame(&frame, refusal);
             }
+        }
+    }
+
+    /// Waits until `session` no longer needs to hold its frames, and authenticates them again after each change of the users.
+    pub(crate) async fn await_initial_user(&mut self, session: &mut Session, frames: &[u8]) {
+        let shared = Arc::clone(&self.shared);
+        while session.must_hold(frames) {
+            let changed = shared.changed.notified();
+            if shared.version.load(Ordering::Acquire) == self.version {
+                changed.await;
+            }
+            self.check(session, frames);
         }
     }
 

@@ -45,6 +45,10 @@ pub(super) fn log_event(event: &ServerEvent) {
             required,
             "the local log lacks Raft entries; this node waits for a node that has them, and cannot lead until it has caught up"
         ),
+        ServerEvent::RaftPeerLostEntries { peer } => warn!(
+            %peer,
+            "a Raft node lacks entries that it had acknowledged, and now gets them again; check that its disk honors flushes, and never roll back its data directory"
+        ),
         ServerEvent::RaftError { reason } => {
             error!(why = %reason, "Raft error: a node cannot participate in the Raft group");
         }
@@ -104,6 +108,10 @@ pub(super) fn log_event(event: &ServerEvent) {
             "subscription conflict: consumers in this group have different subscriptions and will miss messages; use the same subscription for all of them"
         ),
         ServerEvent::AccessChanged(access) => info!(users = access.users().len(), "loaded users and ACLs"),
+        ServerEvent::InitialPasswordOutdated { deleted_users } => warn!(
+            ?deleted_users,
+            "this NameServer accepted a former initial password while it had no users and no brokers; check its KV configuration, and remove initAuthenticationUser from its settings"
+        ),
         ServerEvent::Repaired { at, len } => {
             warn!(position = at.0, length = len, "repaired a corrupt range of the commit log");
         }

@@ -43,6 +43,10 @@ use crate::tls::Connector;
 /// NameServer.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Maximum time for which a starting broker leaves connections waiting, so that it learns of the users who were locked out
+/// while it was down (CAT-2). It is well below the clients' timeouts.
+const USERS_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Creates the ACL for a server's listeners. If authentication is enabled, the ACL is initialized with `users`, so that
 /// connections are checked even before the state machine has published its own ACL.
 pub(crate) fn initial_acl(auth: &AuthConfig, users: &Users) -> Result<Arc<SharedAcl>, CommandError> {
@@ -235,6 +239,7 @@ impl RunningBroker {
         let forwarder = Forwarder::for_broker(&directory, &config);
         let machine = Broker::new(config, log, recovered, tables, seed, clock.now());
         save_disk_limit(machine.config());
+        let awaits_users = machine.config().auth.authentication && machine.catalog().exists();
         let (front_door_tx, front_door) = watch::channel(machine.config().front_door.clone().unwrap_or_default());
         let (settings_tx, settings_changes) = watch::channel(());
         let (registered_tx, registered) = watch::channel(false);
@@ -260,7 +265,12 @@ impl RunningBroker {
         let topics = BrokerTopics::new(&engine, Arc::clone(&forwarder), changes);
         let listener =
             listener.with_topics(Topics::Broker(Arc::clone(&topics))).with_grpc(Grpc::Broker(Arc::clone(&grpc)));
-        tokio::spawn(listener.serve(Arc::clone(&engine), Arc::clone(&router)));
+        let (serve, mut registration) = (listener.serve(Arc::clone(&engine), Arc::clone(&router)), registered.clone());
+        tokio::spawn(async move {
+            // A broker exchanges the catalog before it registers.
+            drop(tokio::time::timeout(USERS_TIMEOUT, registration.wait_for(|is_done| *is_done || !awaits_users)).await);
+            serve.await;
+        });
         if let Some(listener) = replication {
             tokio::spawn(replication_port::serve(listener, allowed, handshake, Arc::clone(&engine)));
         }

@@ -10,7 +10,7 @@ use skylark_core::output::{Output, ServerEvent};
 use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::GroupConfig;
-use skylark_core::wire::body::catalog::{CatalogFile, Head, Kind, Row, Text};
+use skylark_core::wire::body::catalog::{CatalogFile, Head, Kind, ReportItem, Row, Text};
 use skylark_core::wire::body::placement::is_state_attribute;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;
@@ -152,6 +152,15 @@ impl<S: Store> Broker<S> {
         };
         if let Err(refusal) = result {
             self.report_unapplied(row, &refusal.remark);
+        }
+    }
+
+    /// Applies a lockout that another broker has reported, without waiting for the owner.
+    pub(super) fn follow_lockout(&mut self, item: &ReportItem) {
+        let own = self.local_value(Kind::User, &item.name);
+        let after = Users::restrict(own.as_ref(), item.value.as_ref());
+        if after != own && self.tables.catalog.is_pending_lockout(item) {
+            self.put_user(&item.name, after.as_ref());
         }
     }
 

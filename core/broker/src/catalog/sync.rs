@@ -175,6 +175,7 @@ impl<S: Store> Broker<S> {
         if !self.is_raft_follower() {
             self.merge_catalog_head(&response.stamp.head);
             response.rows.iter().for_each(|row| self.merge_catalog_row(row));
+            response.lockouts.iter().flat_map(|lockouts| &lockouts.items).for_each(|item| self.follow_lockout(item));
         }
         self.plan_next_exchange(at, &response);
         if let Some(registered) = response.registered.as_ref().filter(|_| self.is_current_master()) {

@@ -208,6 +208,8 @@ objects! {
         /// The version after which more rows follow.
         next: Option<i64> = "next",
         report: Option<Report> = "report",
+        /// The lockouts that brokers have reported and the owner has yet to adopt.
+        lockouts: Option<Report> = "lockouts",
         /// Whether the catalog lists the requesting broker.
         is_member: bool = "isMember",
         /// The cluster's registered broker names. `None` while the NameServer warms up, or if one of them does not

@@ -395,7 +395,8 @@ impl<M: ServerMachine> Connection<M> {
         self.frames = Frames { bytes, count: self.session.len(), next: 0, blocked: false };
         if self.frames.count > 0 {
             self.frame_started_at = None;
-            self.token.is_pending = self.session.pending_token(&self.buffer[..bytes]).is_some();
+            let frames = &self.buffer[..bytes];
+            self.token.is_pending = self.session.pending_token(frames).is_some() || self.session.must_hold(frames);
             if self.token.is_pending { Ok(()) } else { self.submit_frames() }
         } else {
             self.update_frame_timeout();

@@ -15,7 +15,7 @@ use crate::server::mailbox::{Outbound, Signals};
 use crate::server::traits::ServerMachine;
 
 impl<M: ServerMachine> Connection<M> {
-    /// Verifies the tokens among the received frames, then submits the frames.
+    /// Verifies the tokens and the initial user's requests among the received frames, then submits the frames.
     pub(super) async fn verify_tokens(&mut self) -> Result<(), CloseReason> {
         self.token.is_pending = false;
         // Other connections may be waiting for this flush, and a verification may wait for the network.
@@ -23,6 +23,9 @@ impl<M: ServerMachine> Connection<M> {
             self.engine.enqueue_flush(flush);
         }
         let frames = &self.buffer[..self.frames.bytes];
+        if let Some(acl) = &mut self.acl {
+            acl.await_initial_user(&mut self.session, frames).await;
+        }
         while let (Some(acl), Some(_)) = (&mut self.acl, self.session.pending_token(frames)) {
             if !acl.resolve_token(&mut self.session, frames, &mut self.reservation).await {
                 return Err("too many refused tokens".into());
@@ -50,7 +53,7 @@ impl<M: ServerMachine> Connection<M> {
 
 #[derive(Debug, Default)]
 pub(super) struct TokenState {
-    /// Whether the received frames contain a token that is not verified yet.
+    /// Whether the received frames have credentials that are not verified yet.
     pub(super) is_pending: bool,
     /// The time at which the token expires, or `None` if the connection has no token.
     pub(super) deadline: Option<Instant>,

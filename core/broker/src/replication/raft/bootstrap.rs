@@ -23,7 +23,7 @@ use skylark_core::config::raft::member_name;
 use skylark_core::ids::LogPos;
 use skylark_core::machine::Admission;
 use skylark_core::ordered::OrdMap;
-use skylark_core::output::{Output, Resync};
+use skylark_core::output::{Output, Resync, ServerEvent};
 use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::record::raft_marker::{EntryMarker, EntryPayload, RAFT_TOPIC, decode_tag, index};
@@ -223,8 +223,8 @@ impl<S: Store> RaftContext<'_, S> {
                 node.joining_peer = Some(from).filter(|_| !status.has_log);
             }
         } else if node.matched(from).is_some_and(|matched| status.last_entry.1 < matched) {
-            // The peer has lost entries that it had acknowledged.
             node.reset_peer_progress(from);
+            self.out.push_back(Output::Event(ServerEvent::RaftPeerLostEntries { peer: member_name(from) }));
         }
         status.is_new &= status.members.is_empty();
         if node.meta.has_lost_log {
