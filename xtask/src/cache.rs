@@ -87,17 +87,22 @@ fn environment_hash(project: &Project) -> Result<u64> {
     Ok(hash_files(&manifests)? ^ hash_text(&(stdout_of("rustc", &["-vV"]).unwrap_or_default() + &home)))
 }
 
-/// Restores the cache into a new clone.
+/// Restores the cache into a new clone, unless that has build output of its own, as after `cargo xtask install`.
 pub(crate) fn restore(project: &Project) -> Result<()> {
     let marker = project.target.join(RESTORED_MARKER);
     if marker.exists() {
         return Ok(());
     }
-    if let Some((cached, fingerprint)) = find_cache(project)? {
+    if let Some((cached, fingerprint)) = find_cache(project)?.filter(|_| !has_build_output(project)) {
         project.step("restore the build cache", || copy_from(project, &cached, &fingerprint))?;
     }
     make_dir(&project.target)?;
     Ok(fs::write(marker, "")?)
+}
+
+/// Returns whether the target directory has more than xtask itself. A mix of two builds can have crates that do not link.
+fn has_build_output(project: &Project) -> bool {
+    ["release", "checked", "wasm-build"].iter().any(|name| project.target.join(name).exists())
 }
 
 /// Returns the cache directory and its fingerprint, if they match the current dependencies and compiler.
@@ -234,6 +239,9 @@ mod tests {
         write(clone.join("other.rs"), "after");
         write(clone.join("new.rs"), "new");
         copy_from(&Project::at(&clone), &cached, &fingerprint).expect("restore cache");
+        assert!(!has_build_output(&Project::at(&clone)));
+        write(clone.join("target/release/skylark"), "installed");
+        assert!(has_build_output(&Project::at(&clone)));
 
         assert_eq!(time(clone.join("target/debug/deps/a.rlib")), compiled);
         assert_eq!(time(clone.join("target/java")), time(cached.join("target/java")));
