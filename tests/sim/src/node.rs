@@ -352,7 +352,8 @@ pub fn broker_config(cluster: &ClusterConfig, node: usize, role: Role, address: 
         fragment_bytes: if cluster.large_fragments == 1 { RaftConfig::default().fragment_bytes } else { 4 << 10 },
         ..RaftConfig::default()
     };
-    let mut retention = RetentionPolicy::default();
+    // The default differs in wasm, but the Lab simulates native servers (SIM-1).
+    let mut retention = RetentionPolicy { expires: true, ..RetentionPolicy::default() };
     if cluster.min_open > 0 {
         retention.min_open_ms = cluster.min_open as i64 * 1000;
     }
