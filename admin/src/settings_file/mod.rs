@@ -10,6 +10,7 @@
 pub mod apache_keys;
 pub mod development;
 
+use skylark_core::config::SETTINGS;
 use skylark_core::retention::LIMITS;
 use skylark_core::settings::{Property, Setting, find, nearest, properties};
 use skylark_core::text_encoding::escape_line;
@@ -21,6 +22,8 @@ const QUOTES: [(char, char); 4] = [('"', '"'), ('\'', '\''), ('\u{201c}', '\u{20
 pub trait FileSchema {
     /// The lists of Apache RocketMQ's keys that a file may also contain.
     const APACHE_KEYS: &'static [&'static str];
+    /// Whether a file may also contain broker settings, as one that a NameServer shares with brokers does.
+    const IGNORES_BROKER_KEYS: bool = false;
     /// The remedy for a `bridge.*` key, if the server refuses them all.
     const BRIDGE_REMEDY: Option<&'static str> = None;
 
@@ -54,7 +57,7 @@ pub struct ParsedFile {
 pub fn parse<T: FileSchema>(text: &str, file: &str) -> ParsedFile {
     let mut parsed = ParsedFile::default();
     let lines: Vec<&str> = text.lines().collect();
-    let (mut unsupported, mut namesrv_keys) = (Vec::new(), Vec::new());
+    let (mut unsupported, mut namesrv_keys, mut broker_keys) = (Vec::new(), Vec::new(), Vec::new());
     for mut property in properties(text) {
         let location = format!("{file}:{}", property.line);
         property.key = canonical_key::<T>(&property.key).into();
@@ -107,6 +110,8 @@ pub fn parse<T: FileSchema>(text: &str, file: &str) -> ParsedFile {
             |(name, value, _): &&(&str, &str, &str)| *name == key && property.value.eq_ignore_ascii_case(value);
         if let Some((_, value, feature)) = apache_keys::REJECTED.iter().find(is_set) {
             parsed.errors.push(format!("{location}: {key} = {value} requires {feature}"));
+        } else if T::IGNORES_BROKER_KEYS && SETTINGS.iter().any(|setting| setting.key == key) {
+            broker_keys.push(property.key);
         } else if apache_keys::contains(T::APACHE_KEYS, key) {
             unsupported.push(property.key);
         } else if apache_keys::contains(&[apache_keys::NAMESRV], key) {
@@ -124,6 +129,10 @@ pub fn parse<T: FileSchema>(text: &str, file: &str) -> ParsedFile {
         parsed
             .warnings
             .push(format!("{file}: ignoring Apache RocketMQ settings that have no effect in Skylark: {keys}"));
+    }
+    if !broker_keys.is_empty() {
+        let keys = broker_keys.join(", ");
+        parsed.warnings.push(format!("{file}: ignoring broker settings that have no effect on a NameServer: {keys}"));
     }
     if !namesrv_keys.is_empty() {
         let keys = namesrv_keys.join(", ");

@@ -1,7 +1,8 @@
 //! A NameServer's copies of its clusters' catalogs, which it keeps only in memory.
 //!
 //! The NameServer takes rows from any broker and passes them to the others. It also passes each broker's report to the
-//! owner, and the lockouts in it to everyone. From the rows, it learns the users, the homes of lite topics, and the topics of the brokers that are down.
+//! owner, and the lockouts in it to everyone. From the rows, it learns the users, the homes of lite topics, and the topics
+//! of the brokers that are down.
 
 use alloc::sync::Arc;
 

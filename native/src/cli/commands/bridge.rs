@@ -34,8 +34,8 @@ use crate::server::traits::Registration;
     secrets in a file, or in SKYLARK_BRIDGE_SECRET_KEY or SKYLARK_BRIDGE_TOKEN. See docs/operate/bridge.md."
 )]
 pub(crate) struct Bridge {
-    /// Exit once every message is copied, except delayed ones that are not due. The exit code is 1 if the bridge is stopped before that, or could not copy a
-    /// message.
+    /// Exit once every message is copied, except delayed ones that are not due. The exit code is 1 if the bridge is
+    /// stopped before that, or could not copy a message.
     #[arg(long)]
     drain: bool,
     /// Serve /metrics, /livez and /readyz on this address; port 0 picks a free port.

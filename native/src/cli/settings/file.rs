@@ -36,6 +36,7 @@ struct Keys<T>(PhantomData<T>);
 
 impl<T: Schema> FileSchema for Keys<T> {
     const APACHE_KEYS: &'static [&'static str] = T::APACHE_KEYS;
+    const IGNORES_BROKER_KEYS: bool = T::IGNORES_BROKER_KEYS;
     const BRIDGE_REMEDY: Option<&'static str> = if T::BRIDGE.is_empty() { Some(NOT_HERE) } else { None };
 
     fn keys() -> impl Iterator<Item = (&'static str, bool)> {

@@ -386,6 +386,14 @@ mod tests {
     }
 
     #[test]
+    fn namesrv_accepts_a_file_with_broker_settings() {
+        let (_dir, path) = file("tls.enable=true\nwhenLogFull=keepHistory\n");
+        let resolved = SettingsArgs::<NamesrvSchema>::from_file(path.into()).resolve(vec![]).expect("valid settings");
+        let [warning] = resolved.warnings.as_slice() else { panic!("{:?}", resolved.warnings) };
+        assert!(warning.ends_with("no effect on a NameServer: tls.enable, whenLogFull"), "{warning}");
+    }
+
+    #[test]
     fn misspelled_variable_causes_warning() {
         let environment =
             vec![("SKYLARK_FLUSH_DISK_TYP".into(), "SYNC_FLUSH".into()), ("SKYLARK_BIN".into(), "x".into())];

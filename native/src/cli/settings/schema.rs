@@ -23,6 +23,8 @@ pub(crate) trait Schema: Clone + fmt::Debug + Send + Sync + 'static {
     /// The Apache RocketMQ setting names that a configuration file may contain. Each string is a list with one name per
     /// line.
     const APACHE_KEYS: &'static [&'static str];
+    /// Whether a configuration file may also contain broker settings.
+    const IGNORES_BROKER_KEYS: bool = false;
     /// Keys that have no flag and no effect for this kind of server, each with the reason.
     const IGNORED: &'static [(&'static str, &'static str)] = &[];
     /// Returns the default configuration.
@@ -118,6 +120,7 @@ impl Schema for NamesrvSchema {
     type Config = NamesrvConfig;
     const SETTINGS: &'static [Setting<NamesrvConfig>] = namesrv::SETTINGS;
     const APACHE_KEYS: &'static [&'static str] = &[apache_keys::NAMESRV, apache_keys::BROKER, apache_keys::NEVER_READ];
+    const IGNORES_BROKER_KEYS: bool = true;
 
     fn defaults() -> NamesrvConfig {
         NamesrvConfig::default()
