@@ -87,7 +87,8 @@ pub(crate) fn quiet(args: &Args) -> Vec<Contender<'_>> {
             ]
         })
     };
-    let topics = args.messages as usize / MESSAGES_PER_QUIET_TOPIC;
+    // Fewer topics would make the log smaller than a broker's minimum of 9 MiB.
+    let topics = (args.messages as usize / MESSAGES_PER_QUIET_TOPIC).max(150);
     [topics, 10 * topics].map(row).into()
 }
 
