@@ -424,7 +424,8 @@ fn claim_from_an_earlier_term_blocks_no_pop() {
     fixture.join(Kind::Pull, "T", "a");
     fixture.run(3000);
     assert_ne!(depose(&mut fixture), first);
-    // The first member releases two of its queues, but only at the new leader.
+    // Once its route is current, the first member releases two of its queues only at the new leader.
+    fixture.run(40_000);
     fixture.join(Kind::Worker, "T", "a");
     fixture.run(30_000);
     assert!((0..20).any(|_| depose(&mut fixture) == first), "the first leader was never elected again");
