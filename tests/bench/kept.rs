@@ -87,9 +87,9 @@ pub(crate) fn quiet(args: &Args) -> Vec<Contender<'_>> {
             ]
         })
     };
+    let topics = args.messages as usize / MESSAGES_PER_QUIET_TOPIC;
     // Fewer topics would make the log smaller than a broker's minimum of 9 MiB.
-    let topics = (args.messages as usize / MESSAGES_PER_QUIET_TOPIC).max(150);
-    [topics, 10 * topics].map(row).into()
+    [topics.max(150), (10 * topics).max(300)].map(row).into()
 }
 
 /// Returns the broker's CPU time for turning a full log over four times. The log has 64 KiB for each of `count` quiet topics,
