@@ -49,8 +49,10 @@ fn upgrade(old: &Path, new: &Path) {
     rollout.restart(1, new);
     rollout.restart(2, new);
     let create_catalog = format!("catalog create {}", rollout.group.name);
-    let refused = operator.try_run(&create_catalog);
-    assert!(refused.code == 1 && refused.stderr.contains("upgrade"), "{refused:?}");
+    if !Command::new(old).args(["catalog", "--help"]).output().expect("run the earlier release").status.success() {
+        let refused = operator.try_run(&create_catalog);
+        assert!(refused.code == 1 && refused.stderr.contains("upgrade"), "{refused:?}");
+    }
     assert!(second.stop().success());
     let mut second = rollout.group.start_broker(SECOND, "");
     rollout.load.wait_for_more_on(SECOND);
