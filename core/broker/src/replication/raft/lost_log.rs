@@ -53,12 +53,12 @@ impl<S: Store> RaftContext<'_, S> {
         let LogCheck::Done(statuses) = &mut node.log_check else { return };
         let from_leader = status.is_leader.then_some(status.last_entry);
         statuses.insert(from, status);
-        // The lost entries may have added members that this node does not know.
-        let from_all = statuses.values().max_by_key(|status| status.last_entry).filter(|newest| {
-            let mut members = newest.members.iter().chain(&node.meta.members);
-            members.all(|member| member.id == node.id || statuses.contains_key(&member.id))
-        });
-        if let Some(entry) = from_leader.or(from_all.map(|newest| newest.last_entry)) {
+        let Some(newest) = statuses.values().max_by_key(|status| status.last_entry) else { return };
+        // The lost entries may have added members that this node does not know. It must ask them too.
+        let members = [&node.meta.members[..], &newest.members].concat();
+        node.peers.set(&members, node.id, self.now.mono);
+        let from_all = node.peers.0.keys().all(|id| statuses.contains_key(id)).then_some(newest.last_entry);
+        if let Some(entry) = from_leader.or(from_all) {
             (node.meta.min_vote_entry, node.meta.has_lost_log) = (entry.max(node.meta.min_vote_entry), false);
             self.writer.mark_changed(Table::Replica);
         }
