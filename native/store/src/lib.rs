@@ -391,8 +391,11 @@ fn persist_recovery<F: FileSystem>(
     }
     match tables::write(files, dir, Table::Checkpoint, &bytes) {
         // A full disk is not fatal here: without the checkpoint, the next recovery repeats this work.
-        Err(error) if !segments::is_disk_full(&error) => Err(io_error("write the checkpoint in", dir)(error)),
-        _ => Ok(()),
+        Err(error) if segments::is_disk_full(&error) => {
+            recovered.lacks_checkpoint = matches!(Checkpoint::decode(&stored), CheckpointFile::Unknown);
+            Ok(())
+        }
+        result => result.map_err(io_error("write the checkpoint in", dir)),
     }
 }
 

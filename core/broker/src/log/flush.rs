@@ -50,6 +50,9 @@ pub struct FlushState {
     /// According to the last durable checkpoint, all records before this log position have their ConsumeQueue entries
     /// on disk.
     pub checkpointed: LogPos,
+    /// Whether the store has no checkpoint. One is due until it is written, because recovery would take a torn tail for
+    /// corruption (STO-3).
+    is_missing: bool,
     /// Whether the list of corrupt ranges has changed since the last checkpoint.
     corruption_changed: bool,
     /// Whether the next startup must rebuild the ConsumeQueues, because they have no entries for messages that were
@@ -70,7 +73,13 @@ impl FlushState {
     ///
     /// `checkpointed` is the log position up to which the ConsumeQueues are already durable. `checkpoint` is the next
     /// checkpoint to write. It must wait until all ConsumeQueue entries are saved.
-    pub fn new(now: Now, checkpoint: Checkpoint, checkpointed: LogPos, config: &BrokerConfig) -> Self {
+    pub fn new(
+        now: Now,
+        checkpoint: Checkpoint,
+        checkpointed: LogPos,
+        is_missing: bool,
+        config: &BrokerConfig,
+    ) -> Self {
         let (checkpoint_ms, checkpoint_bytes) =
             if config.in_browser { BROWSER_CHECKPOINT_INTERVAL } else { CHECKPOINT_INTERVAL };
         Self {
@@ -86,6 +95,7 @@ impl FlushState {
             checkpoint_bytes,
             in_browser: config.in_browser,
             checkpointed,
+            is_missing,
             corruption_changed: false,
             rebuild: false,
             retry_at: None,
@@ -159,6 +169,7 @@ impl<S: Store, A> Log<S, A> {
     /// Returns whether it is time for a checkpoint at the log position `at`.
     fn is_checkpoint_due(&self, now: Instant, at: LogPos) -> bool {
         self.stopping
+            || self.flush.is_missing
             || at.0.saturating_sub(self.flush.checkpointed.0) >= self.flush.checkpoint_bytes
             || self.flush.checkpoint_due <= now
     }
@@ -191,7 +202,8 @@ impl<S: Store, A> Log<S, A> {
         // all flushed records.
         let checkpoint = self.flush.flushed.filter(|flushed| {
             let has_changed = flushed.queues > self.flush.checkpointed || flushed.light != self.light.durable();
-            (has_changed || self.flush.corruption_changed) && self.is_checkpoint_due(now, flushed.queues)
+            (has_changed || self.flush.corruption_changed || self.flush.is_missing)
+                && self.is_checkpoint_due(now, flushed.queues)
         });
         let due = unsaved >= UNITS_BATCH || self.flush.units_due.is_some_and(|at| at <= now) || self.stopping;
         if is_writing || !(checkpoint.is_some() || due && unsaved > 0 || self.light.has_garbage()) {
@@ -227,7 +239,7 @@ impl<S: Store, A> Log<S, A> {
 
     pub(super) fn finish_checkpoint(&mut self, now: Now, succeeded: bool) {
         if let Some(checkpoint) = self.flush.writing_checkpoint.take().filter(|_| succeeded) {
-            self.flush.checkpointed = checkpoint.queues;
+            (self.flush.checkpointed, self.flush.is_missing) = (checkpoint.queues, false);
             self.light.on_checkpoint(checkpoint.light);
             self.on_checkpoint_written(now, true);
         } else {

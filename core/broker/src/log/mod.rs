@@ -169,6 +169,7 @@ impl<S: Store, A> Log<S, A> {
             deliveries,
             dedup,
             checkpoint,
+            lacks_checkpoint,
             report,
             ..
         } = recovered;
@@ -199,7 +200,7 @@ impl<S: Store, A> Log<S, A> {
             acks: AckQueue::default(),
             preallocator: Preallocator::default(),
             padding: Range::default(),
-            flush: FlushState::new(now, checkpoint, checkpointed, config),
+            flush: FlushState::new(now, checkpoint, checkpointed, lacks_checkpoint, config),
             corrupt_ranges: report.corrupt,
             retention: Retention::new(first, now),
             cap,

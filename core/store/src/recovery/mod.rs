@@ -185,6 +185,8 @@ pub struct RecoveredStore {
     pub stale: Vec<StaleUnits>,
     /// The checkpoint to write once everything is flushed.
     pub checkpoint: Checkpoint,
+    /// Set by the driver if the store has no checkpoint, and the disk had no space for one.
+    pub lacks_checkpoint: bool,
     pub report: RecoveryReport,
 }
 
@@ -217,6 +219,7 @@ impl RecoveredStore {
             must_zero: None,
             stale: Vec::new(),
             checkpoint: Checkpoint::default(),
+            lacks_checkpoint: false,
             report: RecoveryReport { clean: true, ..RecoveryReport::default() },
         }
     }
@@ -502,6 +505,7 @@ impl Recovery {
                 light: self.light.checkpoint(),
                 dedup_bytes: self.dedup.bytes_before(dispatched),
             },
+            lacks_checkpoint: false,
             undispatched: self.undispatched,
             deliveries: self.deliveries,
             dedup: self.dedup,
