@@ -56,8 +56,11 @@ pub(super) struct Ledger {
     pub promoted: BTreeSet<usize>,
     /// The part of the log that each node deleted last.
     last_deletions: BTreeMap<usize, Range<u64>>,
-    /// The parts of kept records that each node deleted last, unless it has reported an exact loss in their topic since.
+    /// The parts of kept records that each node deleted in its last retention run, unless it has reported an exact loss
+    /// in their topic since. A run can delete parts in several requests.
     deleted_parts: BTreeMap<usize, Vec<PartId>>,
+    /// The nodes that have saved their losses since they last deleted parts. Their next deletion belongs to a new run.
+    new_runs: BTreeSet<usize>,
     /// The deletions whose losses a broker reported without counting them, by broker, topic and group.
     uncounted: BTreeMap<(usize, String, String), Vec<Range<u64>>>,
 }
@@ -185,7 +188,15 @@ impl Oracle {
                 groups.retain(|group| deletions.get(group).is_none_or(|end| *end <= range.start) || is_back(group));
             }
         }
-        self.ledger.deleted_parts.insert(node, parts.into());
+        let deleted = self.ledger.deleted_parts.entry(node).or_default();
+        if self.ledger.new_runs.remove(&node) {
+            deleted.clear();
+        }
+        deleted.extend(parts);
+    }
+
+    pub fn on_losses_saved(&mut self, node: usize) {
+        self.ledger.new_runs.insert(node);
     }
 
     pub fn on_loss_reported(&mut self, broker: usize, node: usize, loss: &Loss) {

@@ -1,7 +1,7 @@
 //! Executes the store requests of brokers, with simulated latency and crashes in the middle of an operation.
 
 use skylark_store::kept::{KeptWrite, Purpose};
-use skylark_store::{CacheMiss, StoreCompletion, StoreError, StoreRequest, StoreRequestKind};
+use skylark_store::{CacheMiss, StoreCompletion, StoreError, StoreRequest, StoreRequestKind, Table};
 
 use super::{Event, World};
 use crate::node::Machine;
@@ -25,6 +25,7 @@ impl World {
             (StoreRequest::Kept(KeptWrite::Delete(parts)), Some(broker)) => {
                 self.oracle.on_parts_deleted(broker, node, parts, &self.saved_subscriptions(node));
             }
+            (StoreRequest::WriteTable { table: Table::Losses, .. }, _) => self.oracle.on_losses_saved(node),
             (StoreRequest::Kept(KeptWrite::Put(_)), _) => self.cover("records kept beyond their segment"),
             (StoreRequest::Load { miss: CacheMiss::Kept(load), .. }, broker) => match load.purpose {
                 Purpose::Transfer(_) => self.cover("kept records copied to a replica"),
