@@ -255,7 +255,10 @@ fn assert_center_data(center: &Cluster, orders: i64) {
         let mut conn = node.connect();
         for name in ["ann", "bob"] {
             let queue = format!("%LMQ%$inbox${name}");
-            wait_for("the lite topic's messages", TIMEOUT, || (conn.max_offset(&queue, 0) >= 100).then_some(()));
+            // A node refuses pulls of lite topics until it has caught up.
+            wait_for("the lite topic's messages", TIMEOUT, || {
+                conn.pull(&queue, 0, 0, 1, "*").ok().filter(|it| it.max >= 100)
+            });
             let bodies: Vec<_> = conn.pull_all(&queue, 0, 0).into_iter().map(|record| record.body).collect();
             assert_eq!(bodies, (1..=100).map(|n| format!("{name} {n}").into_bytes()).collect::<Vec<_>>());
         }

@@ -181,7 +181,9 @@ fn assert_state(group: &Cluster, rounds: usize) {
                 (conn.max_offset(&topic, 0) >= 3 && conn.group_offset("billing", &topic, 0) == Some(1)).then_some(())
             });
             assert_eq!(conn.pull_all(&topic, 0, 0).len(), 3, "{topic} on n{id}");
-            assert_eq!(conn.pull_all(&format!("%LMQ%${topic}$ann"), 0, 0).len(), 1, "{topic} on n{id}");
+            let lite =
+                wait_for("a lite topic", TIMEOUT, || conn.pull(&format!("%LMQ%${topic}$ann"), 0, 0, 32, "*").ok());
+            assert_eq!(lite.records.len(), 1, "{topic} on n{id}");
             assert_eq!(conn.topics()["topicConfigTable"].get(format!("deleted-{round}")), None, "n{id}");
         }
     }
