@@ -127,7 +127,11 @@ impl Oracle {
         self.coverage.hit("deferred message checked for duplicates");
         let copies = self.deliveries.copies.entry((broker, number)).or_default();
         copies.insert(queue_pos);
-        if copies.len() > *attempts {
+        // A drain moves the copies of the attempts that reached the drained broker.
+        let drained = self.draining.filter(|drained| *drained != broker);
+        let attempts =
+            attempts + drained.and_then(|drained| self.deliveries.attempts.get(&(drained, number))).unwrap_or(&0);
+        if copies.len() > attempts {
             return Err((
                 "DEL-2",
                 format!("deferred message {number} was sent {attempts} times but is stored at {copies:?}"),
