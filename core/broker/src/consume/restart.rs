@@ -6,6 +6,9 @@
 //!   supply that time if the client has not received the message.
 //! - A push consumer in clustering mode cannot seek. If its group's first pull or periodic commit in a queue is beyond the
 //!   committed offset, the consumer has kept that position.
+//!
+//! A restore or a promotion also forgets the latest pops. A member that pulls may have started after those messages, so it
+//! moves back to its group's saved position (DEL-1).
 
 use core::ops::Range;
 
@@ -33,13 +36,15 @@ pub struct Restart {
     pub(super) log_end: LogPos,
     /// Whether the catalog knows of a longer log. A doubtful position then moves back, even if that repeats messages.
     has_lost: bool,
+    /// Whether the broker was a slave, whose copy of the offsets lags behind its log.
+    pub(crate) is_promotion: bool,
     /// The queues in which a group has had a valid position since the restart, each with a hash of the group's name.
     verified: OrdSet<(TopicKey, u32, u64)>,
 }
 
 impl Restart {
     pub const fn new(at: Now, log_end: LogPos) -> Self {
-        Self { at, log_end, has_lost: false, verified: OrdSet::new() }
+        Self { at, log_end, has_lost: false, is_promotion: false, verified: OrdSet::new() }
     }
 
     pub fn after_loss(at: Now, log_end: LogPos) -> Self {
@@ -65,6 +70,8 @@ pub(super) struct PositionCheck {
     unverified: Range<u64>,
     /// The offsets to search for the restart if the consumer's last message is gone.
     before_last: Range<u64>,
+    /// The first offset that may belong to a forgotten pop.
+    forgotten: Option<i64>,
     probes: Probes,
 }
 
@@ -87,7 +94,26 @@ impl<S: Store> Broker<S> {
         let unverified = start.unwrap_or(end).min(end)..end;
         let age_ms = last_read.map_or(0, |last| last.age_ms as i64);
         let needs_previous = last_read.is_some() && last.is_none();
-        PositionCheck { offset, needs_previous, last, age_ms, unverified, before_last, probes: Probes::new() }
+        let forgotten = start.and_then(|_| self.first_forgotten_pop(group, source));
+        PositionCheck {
+            offset,
+            needs_previous,
+            last,
+            age_ms,
+            unverified,
+            before_last,
+            forgotten,
+            probes: Probes::new(),
+        }
+    }
+
+    /// Returns the offset from which a group may have popped messages that a restore or a promotion has forgotten.
+    fn first_forgotten_pop(&self, group: &str, source: &Source) -> Option<i64> {
+        self.restart.as_ref().filter(|restart| restart.has_lost || restart.is_promotion)?;
+        let Source::Queue(key, id) = source else { return None };
+        let topic = self.log.queues().topic_name(*key);
+        self.tables.topics.get(&self.pop_retry_topic(group, topic))?;
+        self.tables.offsets.pull_start(group, topic, *id)
     }
 
     /// Returns the store time of the visible message that precedes `offset`.
@@ -115,10 +141,11 @@ impl<S: Store> Broker<S> {
         parked.commits.push((group.into(), source.clone(), missing.clone()));
     }
 
-    /// Returns the first offset below a position that new messages have reused, or will.
+    /// Returns the first offset below a position that new messages have reused, or will, or that a forgotten pop had.
     pub(super) fn first_reused(&self, source: &Source, check: &mut PositionCheck) -> Result<Option<i64>, CacheMiss> {
         self.search_restart(source, &mut check.unverified)?;
-        let since_restart = Some(check.unverified.start as i64).filter(|first| *first < check.offset);
+        let first = (check.unverified.start as i64).min(check.forgotten.unwrap_or(i64::MAX));
+        let since_restart = Some(first).filter(|first| *first < check.offset);
         let Some((last @ 0.., stored)) = check.last else { return Ok(since_restart) };
         let found = self.stored_before(source, last.saturating_add(1))?.or_else(|| match source {
             // A replica may still truncate its invisible messages.

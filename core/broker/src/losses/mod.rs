@@ -131,6 +131,9 @@ impl<S: Store> Broker<S> {
         self.losses.table.losses = saved.losses;
         self.losses.table.was_slave = self.config.role == Role::Slave && !self.config.raft.enabled;
         if saved.was_slave != self.losses.table.was_slave {
+            if let Some(restart) = &mut self.restart {
+                restart.is_promotion = true;
+            }
             self.writer.mark_changed(Table::Losses);
             let counts: Vec<u32> = self.log.queues().topics().map(|(_, count)| count).collect();
             for (key, count) in (0..).map(TopicKey).zip(counts) {
