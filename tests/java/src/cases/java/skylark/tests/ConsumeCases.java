@@ -189,6 +189,8 @@ final class ConsumeCases extends Cases {
 
     private DefaultMQPushConsumer broadcast(String name, Map<String, List<String>> seen) throws Exception {
         DefaultMQPushConsumer consumer = consumer(name);
+        // Otherwise a shutdown can save the offsets before a listener's thread has advanced them.
+        consumer.setAwaitTerminationMillisWhenShutdown(PATIENCE_MS);
         // The type is elsewhere in 4.9.8.
         consumer.setMessageModel(Enum.valueOf(consumer.getMessageModel().getDeclaringClass(), "BROADCASTING"));
         listen(consumer, message -> seen.computeIfAbsent(name, key -> new CopyOnWriteArrayList<>()).add(body(message)));
