@@ -53,6 +53,8 @@ fn run(script: &str, argument: f64) -> Vec<Value> {
         // Node 20 provides WebSocket only with this flag.
         .args(["--experimental-websocket", script, &argument.to_string()])
         .current_dir("browser")
+        // `cargo xtask bench` sets this relative path for the build. A server would resolve it in the wrong directory.
+        .env_remove("SKYLARK_WWW")
         .stderr(Stdio::inherit())
         .output()
         .expect("run node");
