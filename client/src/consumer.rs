@@ -61,8 +61,8 @@ impl ConsumerBuilder {
         self
     }
 
-    /// Sets the start position in queues for which the group has no committed offset. By default, only new messages are
-    /// delivered.
+    /// Sets the start position of a group that has no committed offset in the topic. By default, a group starts at the
+    /// first message, and a reader or a [broadcast](Self::broadcast) consumer receives only new messages.
     pub fn from(mut self, from: StartFrom) -> Self {
         (self.options.from, self.offset, self.handling.has_default_start) = (from, None, false);
         self

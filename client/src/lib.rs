@@ -202,8 +202,7 @@ impl Client {
         WorkerBuilder::new(self.consumer(group, topic))
     }
 
-    /// Like [`Self::worker`], in the topic's default group `skylark-jobs-TOPIC`. There, a job that no worker's filter
-    /// matches waits for one.
+    /// Like [`Self::worker`], in the topic's default group `skylark-jobs-TOPIC`.
     pub fn default_worker(&self, topic: &str) -> WorkerBuilder {
         self.worker(&format!("{}{topic}", skylark_core::wire::names::WORKER_GROUP_PREFIX), topic)
     }

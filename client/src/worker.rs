@@ -33,7 +33,8 @@ impl WorkerBuilder {
         Self { consumer: self.consumer.retries(times), ..self }
     }
 
-    /// Runs only the jobs with one of the tags in an expression such as `"a || b"`. The others go to the group's workers that match them.
+    /// Runs only the jobs with one of the tags in an expression such as `"a || b"`. The others wait for a worker of the
+    /// group that matches them.
     pub fn tags(self, expression: &str) -> Self {
         Self { consumer: self.consumer.tags(expression), ..self }
     }

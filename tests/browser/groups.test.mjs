@@ -154,11 +154,11 @@ test("conflicting subscriptions and broadcasting are explained", async (t) => {
   t.after(() => other.close());
   other.consumer("reports", { group: "screens", broadcast: true });
   // A consumer that selects its own queues cannot leave messages to another filter.
-  other.consumer("parcels", { group: "mixed", tags: "small", allocate: (queues) => queues });
+  other.consumer("parcels", { group: "mixed", from: "last", tags: "small", allocate: (queues) => queues });
   for (const group of ["screens", "mixed"]) {
     await waitFor(group, async () => (await operator.describeGroup(group).catch(() => undefined))?.members.length);
   }
-  const second = client.consumer("parcels", { group: "mixed" });
+  const second = client.consumer("parcels", { group: "mixed", from: "last" });
   t.after(() => second.close());
   await openGroup("mixed", "consumers");
   await expectText(byId("conflict"), /different subscriptions/);

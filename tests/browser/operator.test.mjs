@@ -200,7 +200,7 @@ test("a message's trace and outcomes show what each group did with it", async (t
   const consumer = tracing.consumer("traced", { group: "readers", from: "first" });
   for (let count = 0; count < 2; count++) (await consumer.next()).value.ack();
   await tracing.close();
-  await bystander.consumer("traced", { group: "picky", tags: "blue || green" }).ready;
+  await bystander.consumer("traced", { group: "picky", from: "last", tags: "blue || green" }).ready;
   await operator.applyGroup(await operator.planGroup("idle", {}, { create: true }));
   await operator.applyReset(await operator.planReset("idle", "earliest", { topics: ["traced"] }));
 

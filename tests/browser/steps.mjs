@@ -87,7 +87,7 @@ const ACTIONS = {
     return status;
   },
   async request(client, { topic, word, group }) {
-    const consumer = client.consumer(topic, { group });
+    const consumer = client.consumer(topic, { group, from: "last" });
     await consumer.ready;
     const working = consumer.run((message) => message.reply(`re:${message.text()}`));
     const answer = await client.producer().request({ topic, body: word }, { timeout: 20_000 });

@@ -111,7 +111,7 @@ fn open<'a>(driver: &'a Driver, cli: Cli<'_>, mut arguments: Value) -> driver::C
 
 async fn consume(client: Client, group: String, tags: &str) {
     let retries = if group.ends_with("deadLettered") { 0 } else { 1000 };
-    let builder = client.consumer(&group, "orders").tags(tags).retries(retries);
+    let builder = client.consumer(&group, "orders").from(skylark::client::StartFrom::Last).tags(tags).retries(retries);
     let builder = match group.split('-').nth(1) {
         Some("pop") => builder.allocation(Allocation::Pop),
         Some("ordered") => builder.ordered(),

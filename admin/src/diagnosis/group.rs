@@ -192,7 +192,7 @@ impl GroupDiagnosis {
                     "group-unmatched",
                     row,
                     fault,
-                    "start a consumer with matching tags, or one without a filter".into(),
+                    format!("start a consumer with matching tags, or one without a filter; to skip all other tags, run: skylark group update {group} --attribute 'filter.tags=TAG||TAG'"),
                 ));
             }
             if *attempts >= MIN_FAILURES && it.retrying != Some(0) && self.cause() != Cause::Failing {

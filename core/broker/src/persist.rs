@@ -17,12 +17,13 @@ use skylark_store::{Store, StoreError, StoreRequest, StoreRequestKind, Table};
 
 use crate::Broker;
 use crate::metrics::counters::CREATE_LATENCIES;
+use crate::tables::recent_topics::LARGE_TABLE;
 
 /// Minimum interval between two saves of the edges, in ms.
 const EDGES_INTERVAL_MS: u64 = 30_000;
 
-/// The average rate at which the catalog is saved while no request waits for it.
-const CATALOG_BYTES_PER_MS: u64 = 4096;
+/// The average rate at which the catalog and a large group table are saved while no request waits for them.
+const BACKGROUND_BYTES_PER_MS: u64 = 4096;
 
 /// The tables that a Raft node derives from its log.
 pub const REPLICATED_TABLES: [Table; 11] = [
@@ -59,6 +60,7 @@ impl<S: Store> Broker<S> {
             self.writer.submit(self.now.mono, table, after, content, interval_ms);
             let topics = &self.replication.committed_tables().unwrap_or(&self.tables).topics;
             self.recent_topics.on_submitted(table, topics, &mut self.writer);
+            self.recent_offsets.on_submitted(table, &self.tables.offsets, &mut self.writer);
         }
         let checkpoint = self.held_checkpoint.take_if(|(versions, _)| self.writer.are_saved(versions));
         let held =
@@ -93,12 +95,17 @@ impl<S: Store> Broker<S> {
         let immediate = |content| (content, LogPos(0), 0);
         // The log of a Raft node already makes each change durable, so no request waits for these files.
         let config = |content| (content, LogPos(0), if self.is_raft_node() { interval } else { 0 });
+        let paced = |content: Vec<u8>| {
+            let pause = (content.len() as u64 / BACKGROUND_BYTES_PER_MS).min(interval);
+            (content, LogPos(0), if self.is_raft_node() { interval } else { pause })
+        };
         match table {
             Table::Topics => {
                 let can_wait = self.is_raft_node() || self.saves_recent_topics();
                 (tables.topics.table().to_file(), LogPos(0), if can_wait { interval } else { 0 })
             }
             Table::RecentTopics => immediate(self.recent_topics.to_file(&tables.topics)),
+            Table::SubscriptionGroups if tables.groups.len() >= LARGE_TABLE => paced(tables.groups.table().to_file()),
             Table::SubscriptionGroups => config(tables.groups.table().to_file()),
             Table::DeletedTopics => config(tables.deleted.to_file(self.now.wall)),
             Table::RequestModes => config(json::pretty(&tables.modes.encode())),
@@ -107,14 +114,18 @@ impl<S: Store> Broker<S> {
             Table::Edges => (tables.edges.encode(None), LogPos(0), EDGES_INTERVAL_MS),
             Table::Settings => immediate(self.settings.table.encode()),
             Table::Catalog if HAS_CATALOG => {
-                let content = tables.catalog_file(tables.catalog.all_rows().cloned().collect()).encode();
-                let pause = (content.len() as u64 / CATALOG_BYTES_PER_MS).min(interval);
-                (content, LogPos(0), if self.is_raft_node() { interval } else { pause })
+                paced(tables.catalog_file(tables.catalog.all_rows().cloned().collect()).encode())
             }
             Table::Users => immediate(tables.access.users().to_file()),
             Table::ConsumerOffsets => {
-                (tables.offsets.table(self.now, version as i64).to_file(), tables.offsets.required_flush_pos, interval)
+                let table = tables.offsets.table(self.now, self.recent_offsets.counter(&self.writer));
+                (table.to_file(), tables.offsets.required_flush_pos, interval)
             }
+            Table::RecentOffsets => (
+                self.recent_offsets.to_file(&tables.offsets, self.now, &self.writer),
+                tables.offsets.required_flush_pos,
+                0,
+            ),
             Table::DelayOffsets => {
                 (self.deferred.progress.table(self.now.wall, version).to_file(), self.derived_end(), interval)
             }
@@ -152,8 +163,11 @@ impl<S: Store> Broker<S> {
         if table == Table::ConsumerOffsets && result.is_ok() && core::mem::take(&mut self.log.awaits_offsets) {
             self.deferred.request_rescan();
         }
-        if table == Table::ConsumerOffsets {
-            self.release_saved_jobs(result.is_ok());
+        if matches!(table, Table::ConsumerOffsets | Table::RecentOffsets) {
+            if result.is_ok() {
+                self.recent_offsets.on_saved(table, &mut self.writer);
+            }
+            self.release_save_waiters(result.as_ref().err());
         }
         if table == Table::QueueLocks {
             self.on_locks_written(result.is_ok());

@@ -159,7 +159,8 @@ pub struct Handling {
     pub retries: Option<u32>,
     /// Makes a pop consumer a worker, whose jobs stay invisible for this many ms after their last renewal.
     pub lease: Option<u64>,
-    /// Whether the application left [`SubscribeOptions::from`] unset.
+    /// Whether the application left [`SubscribeOptions::from`] unset. A consumer that stores offsets then starts at
+    /// the first message, and a broadcast consumer after the last one.
     pub has_default_start: bool,
 }
 

@@ -385,7 +385,7 @@ impl Client {
             Purpose::PopAcks(assign, serial) => self.on_pop_acks(now, assign, serial, false),
             Purpose::Progress { group, queue, version } => self.on_progress(now, group, &queue, version, Err(error)),
             Purpose::StartGroup { group, queue, version } => {
-                self.on_group_started(now, group, &queue.topic, version, 0);
+                self.on_group_started(now, group, &queue.topic, version);
             }
             Purpose::Probe(topic) => self.refresh_route_throttled(now, &topic),
             Purpose::Notify | Purpose::GroupHeartbeat { .. } | Purpose::Unlock => {}
@@ -531,8 +531,7 @@ impl Machine for Client {
                     self.on_progress(now, group, &queue, version, consumer::progress::parse(&queue, response));
                 }
                 Purpose::StartGroup { group, queue, version } => {
-                    let skipped = response.field("skipped").and_then(|count| count.parse().ok());
-                    self.on_group_started(now, group, &queue.topic, version, skipped.unwrap_or(0));
+                    self.on_group_started(now, group, &queue.topic, version);
                 }
                 Purpose::SendBack(assign, offset) => self.on_send_back_response(now, assign, offset, response),
                 Purpose::Commit(assign) if response.code != Code::SUCCESS => self.on_commit_failed(assign),

@@ -10,6 +10,8 @@ crate::named_enum! {
         /// Skylark only: the changes to a large topic table since its last save.
         RecentTopics = "config/recentTopics.json",
         ConsumerOffsets = "config/consumerOffset.json",
+        /// Skylark only: the start positions and resets in a large offset table since its last save.
+        RecentOffsets = "config/recentOffsets.json",
         SubscriptionGroups = "config/subscriptionGroup.json",
         DelayOffsets = "config/delayOffset.json",
         RequestModes = "config/messageRequestMode.json",
@@ -42,8 +44,8 @@ impl Table {
     pub const BROKER_TABLES: &'static [Self] = Self::ALL.split_at(Self::KvConfig as usize).0;
 
     /// Returns whether the table is included in an exported archive. Tables that describe one store's local state, and
-    /// tables with secrets (SEC-13), are excluded. An export merges the recent topics into the topic table, and removes the
-    /// users from the catalog.
+    /// tables with secrets (SEC-13), are excluded. An export merges the recent topics and offsets into their tables, and
+    /// removes the users from the catalog.
     pub const fn is_archived(self) -> bool {
         !matches!(
             self,
@@ -54,6 +56,7 @@ impl Table {
                 | Self::Losses
                 | Self::Edges
                 | Self::RecentTopics
+                | Self::RecentOffsets
         )
     }
 

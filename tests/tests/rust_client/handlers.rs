@@ -151,7 +151,7 @@ async fn joining_member_takes_over_buffered_messages_without_duplicates() {
 #[tokio::test]
 async fn stream_does_not_ack_messages_that_it_reads_ahead() {
     let fixture = Fixture::start(1).await;
-    let mut consumer = fixture.client.consumer("g", "jobs").start().expect("a consumer");
+    let mut consumer = fixture.client.consumer("g", "jobs").from(StartFrom::Last).start().expect("a consumer");
     // The consumer starts at the end of the queue, so only `ready` guarantees that it receives these jobs.
     timed(consumer.ready()).await.expect("joined");
     fixture.send_jobs(3).await;

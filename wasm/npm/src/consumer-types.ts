@@ -15,8 +15,8 @@ export interface ConsumerOptions {
    */
   sql?: string | undefined;
   /**
-   * The start position of a group that has no offsets in the topic: after the last message (default), at the first
-   * message, or at a time. A group that has offsets reads a new queue from its first message.
+   * The start position of a group that has no offsets in the topic: at the first message, after the last one, or at a
+   * time. A group that has offsets reads a new queue from its first message. Default: "first", or "last" with `broadcast`.
    */
   from?: "last" | "first" | Date | undefined;
   /** Closes the consumer when it aborts. The iteration, or `run`, then throws the signal's reason. */

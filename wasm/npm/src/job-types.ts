@@ -7,8 +7,8 @@ export interface JobWorkerOptions
   extends Pick<ConsumerOptions, "tags" | "sql" | "signal" | "trouble">,
     Pick<RunOptions, "timeout" | "failed"> {
   /**
-   * The consumer group. Each job goes to one of its workers whose `tags` or `sql` match. Default: `skylark-jobs-TOPIC`, in
-   * which a job waits until a worker matches it. Any other group skips such a job.
+   * The consumer group. Each job goes to one of its workers whose `tags` or `sql` match, and waits until one does.
+   * Default: `skylark-jobs-TOPIC`.
    */
   group?: string | undefined;
   /** The number of jobs that run at the same time, from 1 to 10,000. Default: 1. */

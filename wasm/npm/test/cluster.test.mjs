@@ -146,7 +146,7 @@ test("tags select", async () => {
 
 test("an abort ends a wait with the signal's reason, and closes the consumer", async () => {
   const abort = new AbortController();
-  const consumer = client.consumer("whole", { group: "aborted", signal: abort.signal });
+  const consumer = client.consumer("whole", { from: "last", group: "aborted", signal: abort.signal });
   const next = consumer.next();
   abort.abort("mine");
   await assert.rejects(next, (reason) => reason === "mine");
@@ -321,7 +321,7 @@ test("what is handed out can be logged as JSON", async () => {
 
 test("a closed client says so, and its consumers end", async () => {
   const short = await cluster.connect();
-  const consumer = short.consumer("whole", { group: "short" });
+  const consumer = short.consumer("whole", { from: "last", group: "short" });
   const next = consumer.next();
   const producer = short.producer();
   await short.close();

@@ -9,7 +9,8 @@ use std::mem::take;
 
 use js_sys::{Function, Math, Promise, Uint8Array};
 use skylark_core::ids::LogPos;
-use skylark_core::wire::body::TopicConfigTable;
+use skylark_core::wire::body::losses::LossTable;
+use skylark_core::wire::body::{OffsetTable, TopicConfigTable};
 use skylark_store::archive::{ArchiveError, Header, RangeScan, Reader, Section, Writer, scan_range};
 use skylark_store::chunks::{StoreHeader, append_checksum, strip_checksum};
 use skylark_store::kept::{KeptWrite, PartId, part};
@@ -45,10 +46,15 @@ pub(crate) async fn export(store: &PersistentStore, push: &Function) -> Result<(
     };
     let mut tables = Vec::new();
     let recent = store.table(Table::RecentTopics).await?.unwrap_or_default();
+    let recent_offsets = store.table(Table::RecentOffsets).await?.unwrap_or_default();
     for table in Table::BROKER_TABLES.iter().copied().filter(|table| table.is_archived()) {
         if let Some(bytes) = store.table(table).await? {
-            let merged = (table == Table::Topics).then(|| TopicConfigTable::merge_files(&bytes, &recent));
-            let mut bytes = merged.flatten().unwrap_or(bytes);
+            let merged = match table {
+                Table::Topics => TopicConfigTable::merge_files(&bytes, &recent),
+                Table::ConsumerOffsets => OffsetTable::merge_files(&bytes, &recent_offsets),
+                _ => None,
+            };
+            let mut bytes = merged.unwrap_or(bytes);
             if table == Table::Topics && bytes.starts_with(b"{") {
                 let name = format!("{NAME_PREFIX}{:04x}\",", store_header.incarnation as u16);
                 bytes = [name.as_bytes(), &bytes[1..]].concat();
@@ -258,6 +264,7 @@ impl Import {
             light: header.light,
             kept: header.kept,
         };
+        self.tables.push((Table::Losses, LossTable::AFTER_IMPORT.into()));
         self.save(Some(store_header)).await.map_err(|error| self.error(error))
     }
 

@@ -11,8 +11,8 @@ use skylark_core::wire::body::consumers::{encode_group_subscription, encode_topi
 use skylark_core::wire::body::{ConsumeOffset, ConsumeStats, encode_topics};
 use skylark_core::wire::frame::MAX_FRAME;
 use skylark_core::wire::reply::Reply;
-use skylark_store::Store;
 use skylark_store::consume_queue::OffsetRange;
+use skylark_store::{Store, Table};
 
 use super::store_times::StoreTimes;
 use crate::clients::groups::ConsumerGroup;
@@ -215,7 +215,7 @@ impl<S: Store> Broker<S> {
             self.clone_lite_offsets(from, to, &name)?;
             self.record_offset_reset(to, &name, false);
         }
-        self.wait_for_topic(now, call, false);
+        self.wait_for_tables(now, call, &[Table::Topics, Table::ConsumerOffsets], false);
         Ok(None)
     }
 

@@ -5,6 +5,7 @@
 //! client-side reset, the broker sends the offsets to the consumers, which commit them. Both modes look up the target
 //! offset of every queue before applying any.
 
+use crate::commit::IfUnsaved;
 use crate::machine::not_master;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::{Call, ConnId};
@@ -139,7 +140,8 @@ impl<S: Store> Broker<S> {
             }
         }
         let body = encode_queue_offsets(&self.with_message_queues(topic, &targets));
-        self.reply_when_committed(reset.call, Reply::Body(body))
+        self.save_position(group, topic);
+        self.reply_when_position_is_durable(reset.call, Reply::Body(body), (group, topic), IfUnsaved::Refuse)
     }
 
     fn with_message_queues(&self, topic: &str, targets: &[(u32, i64)]) -> Vec<(MessageQueue, i64)> {

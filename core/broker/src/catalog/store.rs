@@ -84,6 +84,7 @@ impl<S: Store> Broker<S> {
             let loss = Loss { ranges, is_minimum: Some(true), ..Loss::new(LossCause::Store, "", "") };
             (state.has_lost, state.loss, state.mark) = (true, Some(loss), None);
             self.restart = Some(Restart::after_loss(self.statistics.started, LogPos(end)));
+            self.losses.table.rolled_back_at = Some(self.statistics.started.wall.0);
             // The entries with which a Raft group starts are no messages.
             let start = if self.stored_count() == 0 { self.log.end().0 } else { end };
             self.set_store_id(self.random_id("store ID"), start);

@@ -3,10 +3,11 @@
 #[cfg(feature = "raft")]
 pub mod raft;
 
+use skylark_core::backend::table_writer::{Version, not_saved};
 use skylark_core::config::Role;
 use skylark_core::ids::{Call, LogPos};
 use skylark_core::wire::reply::Reply;
-use skylark_store::{Store, Table};
+use skylark_store::{Store, StoreError, Table};
 
 use crate::log::Watermark;
 use crate::tables::recent_topics::LARGE_TABLE;
@@ -18,11 +19,33 @@ const MAX_SAVE_WAITERS: usize = 256;
 /// A response that waits until `version` of the offset table is saved.
 #[derive(Debug)]
 pub(crate) struct SaveWaiter<L> {
-    version: skylark_core::backend::table_writer::Version,
+    version: Version,
+    /// Whether the response depends only on a position, which [`Table::RecentOffsets`] can also save.
+    is_position: bool,
     call: Call,
     reply: Reply<L>,
-    /// The offset to respond with instead if the write fails.
-    fallback: Option<i64>,
+    if_unsaved: IfUnsaved,
+}
+
+/// The response to a request whose change to the offsets cannot be saved.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum IfUnsaved {
+    /// The usual one, because consumers must continue on a full disk.
+    Reply,
+    /// This offset.
+    Offset(i64),
+    /// An error.
+    Refuse,
+}
+
+impl IfUnsaved {
+    fn apply<L>(self, reply: Reply<L>, error: &StoreError) -> Reply<L> {
+        match self {
+            Self::Reply => reply,
+            Self::Offset(offset) => Reply::Offset(offset),
+            Self::Refuse => Reply::Refused(not_saved(error)),
+        }
+    }
 }
 
 impl<S: Store> Broker<S> {
@@ -59,6 +82,9 @@ impl<S: Store> Broker<S> {
             return self.reply_when_committed(call, Reply::Done);
         }
         self.sync_table_versions();
+        if table == Table::SubscriptionGroups {
+            self.writer.save_now(&[table]);
+        }
         Ok((!self.writer.wait(table, call)).then_some(Reply::Done))
     }
 
@@ -71,45 +97,72 @@ impl<S: Store> Broker<S> {
         is_suspect: bool,
     ) -> HandlerResult<S::LogSlice> {
         if is_suspect && self.config.is_embedded && self.save_waiters.len() < MAX_SAVE_WAITERS {
-            return self.reply_when_offsets_are_durable(call, reply, None);
+            return self.reply_when_offsets_are_durable(call, reply, IfUnsaved::Reply);
         }
         self.reply_when_committed(call, reply)
     }
 
-    /// Defers a response until the offset table is saved or, in a Raft group, until its changes are committed. If the table
-    /// cannot be saved, responds with the offset `fallback`, if there is one.
+    /// Saves a group's position in a topic without waiting for the next periodic save of the offsets.
+    pub(crate) fn save_position(&mut self, group: &str, topic: &str) {
+        if !self.is_raft_node() && !self.is_slave() {
+            self.recent_offsets.save(&self.tables.offsets, group, topic, &mut self.writer);
+        }
+    }
+
+    /// Defers a response until the last [`Self::save_position`] of a group in a topic has completed or, in a Raft group,
+    /// until the changes are committed.
+    pub(crate) fn reply_when_position_is_durable(
+        &mut self,
+        call: Call,
+        reply: Reply<S::LogSlice>,
+        (group, topic): (&str, &str),
+        if_unsaved: IfUnsaved,
+    ) -> HandlerResult<S::LogSlice> {
+        match self.recent_offsets.unsaved(group, topic).filter(|_| !call.oneway && !self.is_raft_node()) {
+            Some(version) => Ok(self.wait_for_save(SaveWaiter { version, is_position: true, call, reply, if_unsaved })),
+            None => self.reply_when_committed(call, reply),
+        }
+    }
+
+    /// Defers a response until the offset table is saved or, in a Raft group, until its changes are committed.
     pub(crate) fn reply_when_offsets_are_durable(
         &mut self,
         call: Call,
         reply: Reply<S::LogSlice>,
-        fallback: Option<i64>,
+        if_unsaved: IfUnsaved,
     ) -> HandlerResult<S::LogSlice> {
         if !self.is_raft_node() {
             self.sync_table_versions();
             let version = self.writer.version(Table::ConsumerOffsets);
             if version > self.writer.saved_version(Table::ConsumerOffsets) {
-                // A store over its quota may save nothing until its messages are consumed.
-                if self.log.store().is_over_quota() {
-                    return Ok(Some(fallback.map_or(reply, Reply::Offset)));
-                }
                 self.writer.save_now(&[Table::ConsumerOffsets]);
-                self.save_waiters.push(SaveWaiter { version, call, reply, fallback });
-                return Ok(None);
+                return Ok(self.wait_for_save(SaveWaiter { version, is_position: false, call, reply, if_unsaved }));
             }
         }
         self.reply_when_committed(call, reply)
     }
 
-    /// Sends the responses that have waited for a write of the offset table. A failed write releases them too.
-    pub(crate) fn release_saved_jobs(&mut self, succeeded: bool) {
+    /// Parks a response, or returns it if the store is over its quota. Such a store may save nothing until its messages
+    /// are consumed or skipped.
+    fn wait_for_save(&mut self, waiter: SaveWaiter<S::LogSlice>) -> Option<Reply<S::LogSlice>> {
+        if !self.log.store().is_over_quota() {
+            self.log.request_flush(self.tables.offsets.required_flush_pos);
+            self.save_waiters.push(waiter);
+            return None;
+        }
+        Some(if let IfUnsaved::Offset(offset) = waiter.if_unsaved { Reply::Offset(offset) } else { waiter.reply })
+    }
+
+    /// Sends the responses that have waited for a write of the offsets. A failed write releases them too.
+    pub(crate) fn release_save_waiters(&mut self, error: Option<&StoreError>) {
         let saved = self.writer.saved_version(Table::ConsumerOffsets);
         for waiter in core::mem::take(&mut self.save_waiters) {
-            if waiter.version <= saved {
+            if waiter.version <= saved || waiter.is_position && waiter.version <= self.recent_offsets.saved_version() {
                 self.queue_reply(waiter.call, waiter.reply);
-            } else if succeeded {
-                self.save_waiters.push(waiter);
+            } else if let Some(error) = error {
+                self.queue_reply(waiter.call, waiter.if_unsaved.apply(waiter.reply, error));
             } else {
-                self.queue_reply(waiter.call, waiter.fallback.map_or(waiter.reply, Reply::Offset));
+                self.save_waiters.push(waiter);
             }
         }
     }

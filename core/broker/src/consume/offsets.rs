@@ -2,6 +2,7 @@
 
 use super::restart::PositionCheck;
 use super::source::Source;
+use crate::commit::IfUnsaved;
 use crate::machine::not_master;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::Call;
@@ -10,7 +11,8 @@ use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::light::addressed_topic;
-use skylark_core::wire::reply::{GenericResponse, Refusal, Reply};
+use skylark_core::wire::names::BRIDGE_GROUP_PREFIX;
+use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::{Boundary, Claim, LastRead, QueueRef};
 use skylark_store::consume_queue::{OffsetRange, TopicKey};
 use skylark_store::{CacheMiss, Store};
@@ -34,7 +36,6 @@ struct GroupStart {
     /// The number of queues that remain.
     queues: u32,
     probes: Probes,
-    skipped: i64,
 }
 
 /// The store times that a search by time has read so far, by queue offset.
@@ -129,7 +130,8 @@ impl<S: Store> Broker<S> {
                 if let Some(start) = start.filter(|start| !call.oneway && self.follows_pops(group, queue, *start)) {
                     // Without a save, the member repeats the popped messages.
                     let committed = self.tables.offsets.get(group, queue.topic, *id);
-                    return self.reply_when_offsets_are_durable(call, Reply::Offset(start), committed);
+                    let if_unsaved = committed.map_or(IfUnsaved::Reply, IfUnsaved::Offset);
+                    return self.reply_when_offsets_are_durable(call, Reply::Offset(start), if_unsaved);
                 }
                 start
             }
@@ -147,6 +149,10 @@ impl<S: Store> Broker<S> {
             }
         }
         match committed {
+            // Another member has just chosen the group's start.
+            Some(offset) if self.recent_offsets.unsaved(group, queue.topic).is_some() => {
+                self.reply_when_position_is_durable(call, Reply::Offset(offset), (group, queue.topic), IfUnsaved::Reply)
+            }
             Some(offset) => Ok(Some(Reply::Offset(offset))),
             None if zero_if_none => self.run_search(OffsetSearch::new(call, source, SearchKind::InitialOffset)),
             None => Err(self.offset_not_found(&source)),
@@ -169,7 +175,7 @@ impl<S: Store> Broker<S> {
     ) -> HandlerResult<S::LogSlice> {
         let queues = self.resolve_queue(last)?.1 + 1;
         let (group, topic) = (group.into(), last.topic.into());
-        self.run_group_start(GroupStart { call, group, topic, at, queues, probes: Probes::new(), skipped: 0 })
+        self.run_group_start(GroupStart { call, group, topic, at, queues, probes: Probes::new() })
     }
 
     fn run_group_start(&mut self, mut start: GroupStart) -> HandlerResult<S::LogSlice> {
@@ -182,7 +188,7 @@ impl<S: Store> Broker<S> {
         // Queue 0 comes last, because clients take its offset for the group's progress.
         while let Some(id) = start.queues.checked_sub(1) {
             if self.tables.offsets.get(group, topic, id).is_none() {
-                let OffsetRange { min, max } = self.log.queues().bounds(key, id);
+                let max = self.log.queues().bounds(key, id).max;
                 let kind = start.at.map(|at| SearchKind::Offset(at, Boundary::Lower));
                 let offset = match kind.map_or(Ok(None), |kind| self.search_queue(key, id, kind, &mut start.probes)) {
                     Ok(offset) => offset.unwrap_or(max as i64),
@@ -196,13 +202,11 @@ impl<S: Store> Broker<S> {
                 if self.tracks_subscription(group, topic) {
                     self.tables.offsets.expect_start(self.now.wall, group, topic, id);
                 }
-                start.skipped += offset - min as i64;
+                self.save_position(group, topic);
             }
             (start.queues, start.probes) = (id, Probes::new());
         }
-        let fields = vec![("skipped", start.skipped.to_string())];
-        let response = GenericResponse { code: Code::SUCCESS, fields, body: Vec::new(), slices: Vec::new() };
-        self.reply_when_committed(start.call, Reply::Generic(response))
+        self.reply_when_position_is_durable(start.call, Reply::Done, (group, topic), IfUnsaved::Reply)
     }
 
     /// Claims or releases a queue; see `clients::claims`. A claim holds only while its holder is a member of the group.
@@ -276,8 +280,8 @@ impl<S: Store> Broker<S> {
             ));
         }
         // Consumers commit their progress one-way, whereas a tool that sets an offset waits for the response.
-        let check =
-            self.position_check(group, &source, offset, last_read, || call.oneway && self.may_be_push_group(group));
+        let check = self
+            .position_check(group, &source, offset, last_read, true, || call.oneway && self.may_be_push_group(group));
         self.commit_if_valid(call, group, source, check, call.oneway || last_read.is_some())
     }
 
@@ -293,6 +297,15 @@ impl<S: Store> Broker<S> {
             Ok(None) => {
                 let topic = String::from(source.topic_name(self.log.queues()));
                 self.commit_offset((call, is_consumer), group, &topic, &source, check.offset)?;
+                // Any other sender is a tool that sets the offset.
+                if !is_consumer
+                    && !self.is_member(call.conn, group)
+                    && !group.starts_with(BRIDGE_GROUP_PREFIX)
+                    && matches!(source, Source::Queue(..))
+                {
+                    self.save_position(group, &topic);
+                    return self.reply_when_position_is_durable(call, Reply::Done, (group, &topic), IfUnsaved::Refuse);
+                }
             }
             // The consumer's next pull moves it back.
             Ok(Some(_)) => {}
@@ -340,6 +353,7 @@ impl<S: Store> Broker<S> {
         offset: i64,
     ) -> Result<(), Refusal> {
         let Some(offset) = self.source_end(source).map(|end| offset.min(end)) else { return Ok(()) };
+        let is_start = matches!(*source, Source::Queue(_, id) if self.tables.offsets.get(group, topic, id).is_none());
         match *source {
             Source::Light(ref name) => self.commit_light_offset(group, name, offset as u64),
             Source::Queue(key, id) if is_consumer || self.is_puller(call.conn, group) => {
@@ -347,7 +361,11 @@ impl<S: Store> Broker<S> {
                 self.tables.offsets.try_advance(self.config.max_offsets, group, topic, id, offset)
             }
             Source::Queue(_, id) => self.tables.offsets.try_commit(self.config.max_offsets, group, topic, id, offset),
+        }?;
+        if is_start {
+            self.save_position(group, topic);
         }
+        Ok(())
     }
 
     pub(crate) fn search_offset(

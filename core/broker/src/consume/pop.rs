@@ -22,6 +22,7 @@ use super::scan::{PullBatch, ScanLimits};
 use super::sharing::Share;
 use crate::clients::filter::Filter;
 use crate::clients::quotas::QuotaKey;
+use crate::commit::IfUnsaved;
 use crate::machine::not_master;
 use crate::parked::loads::LoadWaiter;
 use crate::parked::pops::{HeldPop, PopKind, PopStart, Protocol};
@@ -53,6 +54,8 @@ struct PopBatch<L> {
     remaining: i64,
     /// Number of stored messages that a new group has skipped.
     skipped: i64,
+    /// Whether the pop has set the group's first offset in a queue.
+    has_started: bool,
     /// Whether some queue has unscanned messages left after its scan found nothing that passes the filter.
     has_more: bool,
     /// Whether the remaining queues must wait, for a queue of higher priority or for another response.
@@ -122,6 +125,7 @@ impl<S: Store> Broker<S> {
             bytes: 0,
             remaining: 0,
             skipped: 0,
+            has_started: false,
             has_more: false,
             is_closed: false,
             has_owners: pop.kind != PopKind::Peek && self.may_have_owners(&pop.group),
@@ -202,6 +206,8 @@ impl<S: Store> Broker<S> {
             };
             if is_pop {
                 self.tables.offsets.try_commit(self.config.max_offsets, group, topic, id, first)?;
+                self.save_position(group, topic);
+                batch.has_started = true;
                 batch.skipped += first - min;
                 if first > 0 && self.tracks_subscription(group, topic) {
                     self.tables.offsets.expect_start(now.wall, group, topic, id);
@@ -274,7 +280,7 @@ impl<S: Store> Broker<S> {
         let expired = self.tables.offsets.in_flight_message(group_queue, start);
         let expired = expired.filter(|it| !it.is_suspended && it.expires_at <= now.mono && pop.kind != PopKind::Peek);
         self.count_expiry(&pop.group, &group_queue.1, expired.and_then(|it| it.failure.clone()).as_deref());
-        self.leave_unclaimed(now, group_queue, &unclaimed, next);
+        self.leave_unclaimed(now, pop, group_queue, &unclaimed, next);
         if let Some(own) = pop.selector.as_ref().filter(|_| has_rejected_all && !unclaimed.is_empty()) {
             self.tables.offsets.reject_unclaimed(group_queue, own.id, next);
         }
@@ -480,7 +486,15 @@ impl<S: Store> Broker<S> {
             }
             _ => PopResponse::Peek { remaining },
         };
-        self.deliver_batch(pop.call, pop.protocol, response, code, batch.delivered)
+        let reply = self.deliver_batch(pop.call, pop.protocol, response, code, batch.delivered)?;
+        match reply {
+            // A group that starts at the first message would start there again after a crash.
+            Some(reply) if pop.start != PopStart::First && (batch.has_started || !self.is_raft_node()) => {
+                let topic = String::from(self.log.queues().topic_name(pop.topic));
+                self.reply_when_position_is_durable(pop.call, reply, (&pop.group, &topic), IfUnsaved::Reply)
+            }
+            reply => Ok(reply),
+        }
     }
 
     /// Returns whether a batch has a retry, or a message from before the broker's start.

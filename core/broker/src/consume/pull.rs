@@ -67,7 +67,7 @@ impl<S: Store> Broker<S> {
             return Ok(Some(Reply::Pulled(response)));
         }
         let is_push = || self.is_push_group(pull.group) == Some(true);
-        let check = self.position_check(pull.group, &held.source, pull.offset, pull.last_read, is_push);
+        let check = self.position_check(pull.group, &held.source, pull.offset, pull.last_read, commit, is_push);
         self.pull_if_valid(now, held, topic, commit.then_some(pull.commit_offset), check)
     }
 

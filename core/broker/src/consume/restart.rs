@@ -8,7 +8,8 @@
 //!   committed offset, the consumer has kept that position.
 //!
 //! A restore or a promotion also forgets the latest pops. A member that pulls may have started after those messages, so it
-//! moves back to its group's saved position (DEL-1).
+//! moves back to its group's saved position (DEL-1). After an import, every member does, because the archive can also lack
+//! its retries. `losses.json` has the times of these events, so that a further restart does not forget them.
 
 use core::ops::Range;
 
@@ -20,7 +21,7 @@ use skylark_core::ordered::OrdSet;
 use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::time::{Now, Unix};
-use skylark_core::wire::names::READER_GROUP;
+use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, READER_GROUP};
 use skylark_core::wire::request::{Boundary, LastRead};
 use skylark_store::consume_queue::TopicKey;
 use skylark_store::consume_queue::checksums::hash_topic;
@@ -36,15 +37,13 @@ pub struct Restart {
     pub(super) log_end: LogPos,
     /// Whether the catalog knows of a longer log. A doubtful position then moves back, even if that repeats messages.
     has_lost: bool,
-    /// Whether the broker was a slave, whose copy of the offsets lags behind its log.
-    pub(crate) is_promotion: bool,
     /// The queues in which a group has had a valid position since the restart, each with a hash of the group's name.
     verified: OrdSet<(TopicKey, u32, u64)>,
 }
 
 impl Restart {
     pub const fn new(at: Now, log_end: LogPos) -> Self {
-        Self { at, log_end, has_lost: false, is_promotion: false, verified: OrdSet::new() }
+        Self { at, log_end, has_lost: false, verified: OrdSet::new() }
     }
 
     pub fn after_loss(at: Now, log_end: LogPos) -> Self {
@@ -76,13 +75,15 @@ pub(super) struct PositionCheck {
 }
 
 impl<S: Store> Broker<S> {
-    /// Prepares to check a position. `cannot_seek` describes a consumer that sends no `last_read`.
+    /// Prepares to check a position. `cannot_seek` describes a consumer that sends no `last_read`, and
+    /// `commits` is set if the request also commits an offset.
     pub(super) fn position_check(
         &self,
         group: &str,
         source: &Source,
         offset: i64,
         last_read: Option<LastRead>,
+        commits: bool,
         cannot_seek: impl Fn() -> bool,
     ) -> PositionCheck {
         let start = match last_read {
@@ -94,7 +95,7 @@ impl<S: Store> Broker<S> {
         let unverified = start.unwrap_or(end).min(end)..end;
         let age_ms = last_read.map_or(0, |last| last.age_ms as i64);
         let needs_previous = last_read.is_some() && last.is_none();
-        let forgotten = start.and_then(|_| self.first_forgotten_pop(group, source));
+        let forgotten = start.and_then(|_| self.first_forgotten(group, source, last_read, commits));
         PositionCheck {
             offset,
             needs_previous,
@@ -107,13 +108,23 @@ impl<S: Store> Broker<S> {
         }
     }
 
-    /// Returns the offset from which a group may have popped messages that a restore or a promotion has forgotten.
-    fn first_forgotten_pop(&self, group: &str, source: &Source) -> Option<i64> {
-        self.restart.as_ref().filter(|restart| restart.has_lost || restart.is_promotion)?;
+    /// Returns the offset from which a restore or a promotion may have forgotten a group's pops or retries, for a position
+    /// from before the broker's start.
+    fn first_forgotten(&self, group: &str, source: &Source, last_read: Option<LastRead>, commits: bool) -> Option<i64> {
         let Source::Queue(key, id) = source else { return None };
         let topic = self.log.queues().topic_name(*key);
-        self.tables.topics.get(&self.pop_retry_topic(group, topic))?;
-        self.tables.offsets.pull_start(group, topic, *id)
+        let has_pops = self.tables.topics.get(&self.pop_retry_topic(group, topic)).is_some();
+        let is_before = |at: i64| {
+            // The age of a position from Apache's clients is unknown.
+            at == self.statistics.started.wall.0
+                || last_read.map_or(has_pops, |last| last.age_ms as i64 > self.now.wall.0.saturating_sub(at))
+        };
+        let saved = self.tables.offsets.pull_start(group, topic, *id);
+        let table = &self.losses.table;
+        if commits && !group.starts_with(BRIDGE_GROUP_PREFIX) && table.imported_at.is_some_and(is_before) {
+            return saved.max(Some(self.log.queues().bounds(*key, *id).min as i64));
+        }
+        saved.filter(|_| has_pops && table.rolled_back_at.is_some_and(is_before))
     }
 
     /// Returns the store time of the visible message that precedes `offset`.

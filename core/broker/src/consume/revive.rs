@@ -85,7 +85,7 @@ impl<S: Store> Broker<S> {
                 let is_expected = (record.topic, record.queue_id, record.queue_offset) == (topic, *id as i32, offset);
                 let is_live = is_expected && !broker.is_past_reserve_time(record);
                 if is_live && message.is_unclaimed() {
-                    fate = broker.judge_unclaimed(group, record);
+                    fate = broker.judge_unclaimed(group_queue, record);
                 }
                 (is_live && fate == Unclaimed::Moves).then(|| broker.retry_plan(now, group, record, &message))
             })?;
@@ -149,7 +149,8 @@ impl<S: Store> Broker<S> {
             }
         };
         let first_pop = properties::get(record.properties, FIRST_POP_TIME).map(ToOwned::to_owned);
-        plan.added.push((FIRST_POP_TIME, first_pop.unwrap_or_else(|| message.popped_at.0.to_string()).into()));
+        let popped_at = if message.is_unclaimed() { now.wall } else { message.popped_at };
+        plan.added.push((FIRST_POP_TIME, first_pop.unwrap_or_else(|| popped_at.0.to_string()).into()));
         plan
     }
 

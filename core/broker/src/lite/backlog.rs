@@ -19,6 +19,7 @@ use skylark_store::light::LightKey;
 
 use super::LiteState;
 use crate::admin::reset_offset::ResetTarget;
+use crate::commit::IfUnsaved;
 use crate::machine::not_master;
 use crate::tables::group_attributes::{BIND_TOPIC, LiteSettings, Model, bound_topic};
 use crate::tables::offsets::light::{Backlog, Name, parent_of};
@@ -403,7 +404,7 @@ impl<S: Store> Broker<S> {
         };
         let body = encode_queue_offsets(&[(self.message_queue(topic, 0), shown.unwrap_or(0) as i64)]);
         self.serve_lite_pops(self.now);
-        self.reply_when_committed(*call, Reply::Body(body))
+        self.reply_when_offsets_are_durable(*call, Reply::Body(body), IfUnsaved::Refuse)
     }
 
     /// Copies one group's offsets in the lite topics of `topic` to another group.

@@ -130,10 +130,15 @@ impl<S: Store> Broker<S> {
     pub(super) fn restore_losses(&mut self, saved: LossTable) {
         self.losses.table.losses = saved.losses;
         self.losses.table.was_slave = self.config.role == Role::Slave && !self.config.raft.enabled;
+        let started_at = self.statistics.started.wall.0;
+        self.losses.table.imported_at = saved.imported_at;
+        self.losses.table.rolled_back_at = saved.rolled_back_at;
+        if saved.imported_at == Some(0) {
+            self.losses.table.imported_at = self.restart.is_some().then_some(started_at);
+            self.writer.mark_changed(Table::Losses);
+        }
         if saved.was_slave != self.losses.table.was_slave {
-            if let Some(restart) = &mut self.restart {
-                restart.is_promotion = true;
-            }
+            self.losses.table.rolled_back_at = self.restart.is_some().then_some(started_at);
             self.writer.mark_changed(Table::Losses);
             let counts: Vec<u32> = self.log.queues().topics().map(|(_, count)| count).collect();
             for (key, count) in (0..).map(TopicKey).zip(counts) {

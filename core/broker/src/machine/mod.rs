@@ -72,6 +72,7 @@ use super::tables::Tables;
 use super::tables::deleted::DeletedTopics;
 use super::tables::edges::Edges;
 use super::tables::offsets::ConsumerOffsets;
+use super::tables::offsets::recent::RecentOffsets;
 use super::tables::recent_topics::RecentTopics;
 use super::tables::request_modes::RequestModes;
 use super::tables::subscription_groups::SubscriptionGroups;
@@ -120,6 +121,7 @@ pub struct Broker<S: Store> {
     /// Schedules the saving of changed tables, and tracks which changes are on disk.
     pub(crate) writer: TableWriter,
     pub(crate) recent_topics: RecentTopics,
+    pub(crate) recent_offsets: RecentOffsets,
     /// The write of a checkpoint, and the table versions that must be saved first.
     pub(crate) held_checkpoint: Option<(TableVersions, StoreRequest)>,
     /// On a Raft leader, the responses whose table changes are not yet in an entry.
@@ -185,6 +187,7 @@ impl<S: Store> Broker<S> {
         #[cfg(feature = "raft")]
         restore_empty_queues(queues, &mut recovered.light, saved.replica.as_ref(), now);
         let recent_topics = RecentTopics::restore(&mut saved.topics, saved.recent_topics);
+        let recent_offsets = RecentOffsets::restore(&mut saved.offsets, saved.recent_offsets);
         let existing_topics = saved.topics.topics.iter().map(|topic| &*topic.name).collect();
         let (deleted, deleted_changed) =
             DeletedTopics::restore(saved.deleted, queues, log_start..recovered.end, &existing_topics);
@@ -265,6 +268,7 @@ impl<S: Store> Broker<S> {
             },
             writer: TableWriter::default(),
             recent_topics,
+            recent_offsets,
             held_checkpoint: None,
             #[cfg(feature = "raft")]
             commit_waiters: alloc::vec::Vec::new(),
@@ -294,6 +298,9 @@ impl<S: Store> Broker<S> {
         }
         if broker.recent_topics.is_used {
             broker.writer.mark_changed(Table::Topics);
+        }
+        if broker.recent_offsets.is_used {
+            broker.writer.mark_changed(Table::ConsumerOffsets);
         }
         if settings_changed {
             broker.writer.mark_changed(Table::Settings);

@@ -205,7 +205,13 @@ impl<S: Store> Broker<S> {
         if table == Table::RecentTopics && !self.is_raft_node() {
             self.writer.mark_changed(table);
         }
-        let saves = self.writer.save_now((!self.is_raft_node()).then_some(table).as_slice());
+        self.wait_for_tables(now, call, &[table], is_upsert);
+    }
+
+    /// Like [`Self::wait_for_topic`], for a change that is durable once `tables` are saved.
+    pub(crate) fn wait_for_tables(&mut self, now: Now, call: Call, tables: &[Table], is_upsert: bool) {
+        self.sync_table_versions();
+        let saves = self.writer.save_now(if self.is_raft_node() { &[] } else { tables });
         let (version, deadline) = (self.tables.topics.version().counter, now.mono.plus_ms(MAX_WAIT_MS));
         self.links.waiters.push_back(TopicWaiter { call, saves, topics_version: version, deadline, is_upsert });
         self.finish_topic_waiters(now);

@@ -19,7 +19,8 @@ pub const CLIENT_QUOTA: &str = "lite.sub.client.quota";
 const MAX_EVENTS: &str = "lite.sub.client.max.event.cnt";
 pub const WILDCARD: &str = "lite.sub.wildcard";
 const PRIORITY_FACTOR: &str = "priority.factor";
-const ALL: [&str; 9] = [
+const FILTER_TAGS: &str = "filter.tags";
+const ALL: [&str; 10] = [
     BIND_TOPIC,
     MODEL,
     RESET_ON_TAKEOVER,
@@ -28,12 +29,15 @@ const ALL: [&str; 9] = [
     MAX_EVENTS,
     WILDCARD,
     PRIORITY_FACTOR,
+    FILTER_TAGS,
     HOLD_ATTRIBUTE,
 ];
 
 const DEFAULT_CLIENT_QUOTA: i64 = 2000;
 /// Maximum length in bytes of a value other than a topic name.
 const MAX_VALUE: usize = 32;
+/// Maximum length in bytes of a declared filter.
+const MAX_FILTER: usize = 1024;
 /// Maximum number of topics in a hold.
 const MAX_HELD_TOPICS: usize = 1024;
 
@@ -100,6 +104,11 @@ pub fn priority_factor(group: Option<&GroupConfig>) -> u32 {
     group.and_then(|group| attribute(group, PRIORITY_FACTOR)?.parse().ok()).unwrap_or(100)
 }
 
+/// Returns the tag expression that a group has declared as its filter.
+pub fn declared_tags(group: Option<&GroupConfig>) -> Option<&str> {
+    attribute(group?, FILTER_TAGS)
+}
+
 fn attribute<'a>(group: &'a GroupConfig, name: &str) -> Option<&'a str> {
     group.attributes.iter().find(|(key, _)| key == name).map(|(_, value)| &**value)
 }
@@ -136,10 +145,11 @@ fn check(name: &str, value: &str) -> Result<(), Refusal> {
         CLIENT_QUOTA => (is_at_least(-1), "a number of lite topics, or -1 for no limit"),
         MAX_EVENTS => (is_at_least(10), "a number of at least 10"),
         PRIORITY_FACTOR => (value.parse().is_ok_and(|percent: u32| percent <= 100), "a percentage from 0 to 100"),
+        FILTER_TAGS => (!value.trim().is_empty(), "tags joined by ||, with at most 1024 bytes"),
         WILDCARD => (!value.is_empty(), "true; to turn the wildcard off, remove the attribute"),
         _ => return Err(unknown(name)),
     };
-    if is_valid && value.len() <= MAX_VALUE {
+    if is_valid && value.len() <= if name == FILTER_TAGS { MAX_FILTER } else { MAX_VALUE } {
         return Ok(());
     }
     Err(Refusal::new(

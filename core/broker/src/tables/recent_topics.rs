@@ -8,7 +8,7 @@ use skylark_core::prelude::*;
 use skylark_core::wire::body::TopicConfigTable;
 use skylark_store::Table;
 
-/// The number of topics from which a table is large.
+/// The number of rows from which a table is large.
 pub const LARGE_TABLE: usize = 512;
 
 #[derive(Debug, Default)]

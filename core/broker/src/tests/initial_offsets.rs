@@ -74,6 +74,7 @@ impl World {
             }
         }
         let mut world = Self::plain();
+        world.now = self.now;
         world.broker = Broker::new(BrokerConfig::default(), store, recovered, self.saved_tables(), 7, world.now);
         world.drain();
         world
@@ -239,4 +240,101 @@ fn consumer_of_a_lost_message_gets_new_messages_with_earlier_store_times() {
     let message = Some((5, Unix(world.now.wall.0 + 30_000)));
     let last_read = Some(skylark_core::wire::request::LastRead { age_ms: 5_000, message });
     assert_eq!(world.expect_pull(Request::Pull(PullMessage { last_read, ..pull("T", 6) })).next, 1);
+}
+
+/// Returns a broker with a message in topic `T`, on which `count` groups have started. Also returns the number of bytes
+/// that it has written to its tables.
+fn start_groups(count: usize) -> (World, usize) {
+    let mut world = World::plain();
+    world.send_ok("T", "", b"old");
+    world.hold = |request| matches!(request, StoreRequest::WriteTable { .. });
+    let mut bytes = 0;
+    for n in 0..count {
+        assert_eq!(world.request(start_at_end(&format!("other{n}"))), None, "the response waits for a save");
+        while !world.held.is_empty() {
+            for request in &world.held {
+                if let StoreRequest::WriteTable { bytes: content, .. } = request {
+                    bytes += content.len();
+                }
+            }
+            world.release();
+        }
+        assert_eq!(world.replies.pop_front().map(|(_, reply)| reply), Some(Reply::Done));
+    }
+    world.hold = |_| false;
+    (world, bytes)
+}
+
+fn start_at_end(group: &str) -> Request<'_> {
+    Request::StartGroup { group, last: QUEUE, at: None }
+}
+
+#[test]
+fn confirmed_start_or_reset_survives_a_crash() {
+    // This test covers guarantee DEL-4.
+    let reset = Admin::ResetOffset { group: "G", topic: "T", queue_id: None, offset: None, timestamp: 0, force: true };
+    let commit = Request::UpdateOffset { group: "G", queue: QUEUE, offset: 1, last_read: None };
+    let saved = |world: &World| world.restart_with_log(1, 0).broker.tables.offsets.get("G", "T", 0);
+    for others in [1, 600] {
+        let (mut world, _) = start_groups(others);
+        assert_eq!(world.request(start_at_end("G")), Some(Reply::Done));
+        assert_eq!(saved(&world), Some(1), "a start beside {others} groups");
+        assert_eq!(saved(&world.restart_with_log(1, 0)), Some(1), "a second crash beside {others} groups");
+        assert!(matches!(world.request(Request::Admin(reset.clone())), Some(Reply::Body(_))));
+        assert_eq!(saved(&world), Some(0), "a reset beside {others} groups");
+
+        let mut world = world.restart_with_log(1, 0);
+        world.request(commit.clone());
+        assert_eq!(saved(&world), Some(0), "a commit from before the reset is still ignored");
+        world.request(Request::Pull(pull("T", 1)));
+        assert_eq!(world.request(commit.clone()), Some(Reply::Done));
+        assert_eq!(saved(&world), Some(1), "a tool's commit beside {others} groups");
+    }
+}
+
+#[test]
+fn first_pop_at_the_end_waits_until_its_start_is_saved() {
+    let (mut world, _) = start_groups(1);
+    world.hold = |request| matches!(request, StoreRequest::WriteTable { table: Table::ConsumerOffsets, .. });
+    let mut request = pop::POP.request();
+    if let Request::Pop(Pop::Receive { init_mode, exact_end, .. }) = &mut request {
+        (*init_mode, *exact_end) = (Some(1), Some(true));
+    }
+    assert_eq!(world.request(request), None);
+    world.hold = |_| false;
+    world.release();
+    assert_eq!(world.restart_with_log(1, 0).broker.tables.offsets.get("G", "T", 0), Some(1));
+}
+
+#[test]
+fn new_group_does_not_rewrite_a_large_table() {
+    let (before, after) = (start_groups(1000).1, start_groups(1500).1);
+    let table = start_groups(500).0.broker.encode_table(Table::ConsumerOffsets).0.len();
+    assert!((after - before) / 500 < table / 4, "{} bytes for each group, and {table} for 500", (after - before) / 500);
+}
+
+#[test]
+fn consumer_returns_to_the_saved_position_after_an_import_or_a_promotion() {
+    // This test covers guarantee DEL-1.
+    let import = skylark_core::wire::body::losses::LossTable::AFTER_IMPORT;
+    for (losses, has_popped, expected) in [(import, false, 0), (br#"{"slave":true}"#, true, 0), (b"{}", true, 5)] {
+        for restarts in 0..2 {
+            let mut world = World::plain();
+            world.send_ok("T", "", b"job");
+            if has_popped {
+                world.request(Request::UpdateTopic { config: topics::plain_config("%RETRY%G_T", 1, 6) });
+                world.request(Request::UpdateOffset { group: "G", queue: QUEUE, offset: 0, last_read: None });
+            }
+            world.broker.store_mut().execute(StoreRequest::WriteTable { table: Table::Losses, bytes: losses.into() });
+            let mut world = world.restart_with_log(5, 0);
+            for _ in 0..restarts {
+                world.advance(1000);
+                world = world.restart_with_log(5, 0);
+            }
+            let last_read = Some(skylark_core::wire::request::LastRead { age_ms: 60_000, message: None });
+            let sys_flag = pull_flag::SUBSCRIPTION | pull_flag::COMMIT;
+            let request = PullMessage { sys_flag, commit_offset: 5, last_read, ..pull("T", 5) };
+            assert_eq!(world.expect_pull(Request::Pull(request)).next, expected, "{losses:?}, {restarts} restarts");
+        }
+    }
 }

@@ -78,8 +78,6 @@ pub(super) struct TopicSubscription {
     /// The time by which the other members have found a topic that was missing, and have reported their filters.
     starts_at: Instant,
     pace: dispatch::Pace,
-    /// The number of offsets before the start of a new group.
-    skipped: u64,
     /// A bit for each kind of warning that was given.
     warned: u16,
     /// The queues in the topic's first route after subscribing. A queue that appears later contains only messages newer
@@ -523,7 +521,6 @@ impl TopicSubscription {
             has_group_retries: false,
             starts_at: Instant(0),
             pace: dispatch::Pace::default(),
-            skipped: 0,
             warned: 0,
             initial_queues: None,
             assigned: VecMap::new(),

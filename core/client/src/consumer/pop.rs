@@ -168,21 +168,18 @@ impl Client {
             return self.on_pop_failed(now, assign, &error);
         }
         assigned.is_failing = false;
-        // Only a broker with leases reports this number.
-        let skipped = response.field("skipped").and_then(|count| count.parse::<u64>().ok());
         let has_backlog = response.is_success() && response.field("restNum").is_some_and(|count| count != "0");
         let had_backlog = core::mem::replace(&mut assigned.has_backlog, has_backlog && assigned.lease.is_some());
         let max_retries = response.field("maxRetries").and_then(|count| count.parse::<u64>().ok());
-        (assigned.has_leases, assigned.counts_starts) = (skipped.is_some(), max_retries.is_some());
+        // Only a broker with leases sends this field.
+        assigned.has_leases = response.field("skipped").is_some();
+        assigned.counts_starts = max_retries.is_some();
         let is_first = assigned.window.replace(AckWindow::new(0)).is_none();
         if assigned.lease.is_some() && !assigned.has_leases {
             let text = "uses a broker without leases, where a job returns 60 s after its worker dies or blocks, and `retries` does not limit crashes; use a current Skylark broker";
             self.warn(group, &topic, Warning::NoLeases, text);
         }
         self.check_group(group, &topic, max_retries.map(|count| count as u32), response.field("conflict").is_some());
-        if let Some(sub) = self.consumers.sub_mut(group, &topic) {
-            sub.skipped = sub.skipped.saturating_add(skipped.unwrap_or(0));
-        }
         if is_first {
             self.report_assignment(group, &topic, false);
         } else if !response.is_success() && !had_backlog {

@@ -94,7 +94,7 @@ impl Client {
         let (name, version) = (group.name.clone(), sub.version);
         for queue in queues {
             let Some(address) = self.routes.master_or_any(&queue.broker).map(ToString::to_string) else {
-                self.on_group_started(now, id, topic, version, 0);
+                self.on_group_started(now, id, topic, version);
                 continue;
             };
             let request = Request::StartGroup { group: &name, last: QueueRef { topic, queue_id: queue.id }, at };
@@ -104,11 +104,10 @@ impl Client {
     }
 
     /// Records one broker's response. After a failure, each queue's owner commits the start offset itself.
-    pub(crate) fn on_group_started(&mut self, now: Now, id: GroupId, topic: &str, version: i64, skipped: u64) {
+    pub(crate) fn on_group_started(&mut self, now: Now, id: GroupId, topic: &str, version: i64) {
         let Some(sub) = self.consumers.sub_mut(id, topic).filter(|sub| sub.version == version) else { return };
         let GroupProgress::Starting(count) = sub.progress else { return };
         sub.progress = if count > 1 { GroupProgress::Starting(count - 1) } else { GroupProgress::None };
-        sub.skipped = sub.skipped.saturating_add(skipped);
         self.resume_queues(now, id, topic);
     }
 

@@ -197,13 +197,7 @@ impl Client {
             (Code::SUCCESS, Ok(end)) if tail > 0 => {
                 self.start_at_retained(now, assign, (end.max(0) as u64).saturating_sub(tail.into()));
             }
-            (Code::SUCCESS, Ok(offset)) => {
-                let group = self.consumers.groups.get_mut(&assigned.group).filter(|_| assigned.seek_to.is_none());
-                if let Some(sub) = group.and_then(|group| group.subs.get_mut(&assigned.queue.topic)) {
-                    sub.skipped = sub.skipped.saturating_add(offset.max(0) as u64);
-                }
-                self.start_and_commit(now, assign, offset.max(0) as u64);
-            }
+            (Code::SUCCESS, Ok(offset)) => self.start_and_commit(now, assign, offset.max(0) as u64),
             (code, _) => {
                 let description = format!("cannot determine where to start consuming {}", assigned.queue);
                 self.on_read_failed(now, assign, &refused(&description, code, response.remark));

@@ -67,6 +67,9 @@ impl Client {
     ) -> Result<ConsumerId, ClientError> {
         self.check_open()?;
         let has_group_retries = handling.retries.is_none();
+        if handling.has_default_start && !options.broadcast {
+            options.from = StartFrom::First;
+        }
         if let Some(lease) = handling.lease {
             if !(1_000..=86_400_000).contains(&lease) || !(1..=10_000).contains(&handling.concurrency) {
                 return Err(ClientError::usage(

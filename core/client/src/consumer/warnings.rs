@@ -7,7 +7,6 @@ use skylark_core::prelude::*;
 
 #[derive(Clone, Copy)]
 pub(super) enum Warning {
-    Skipped,
     MissingTopic,
     IdleMember,
     CappedConcurrency,
@@ -37,19 +36,13 @@ impl Client {
         else {
             return;
         };
-        let (options, skipped, concurrency) = (&sub.options, sub.skipped, sub.handling.concurrency);
+        let (options, concurrency) = (&sub.options, sub.handling.concurrency);
         let (per_queue, remedy) = match options.allocation {
             Allocation::Pop => (options.prefetch.min(MAX_UNACKED), "use a worker"),
             _ if options.ordered => (1, "add queues to the topic"),
             _ => (options.prefetch, "raise `prefetch`"),
         };
         let limit = per_queue.saturating_mul(sub.assigned.len());
-        if skipped > 0 && sub.handling.has_default_start && !options.broadcast {
-            let text = format!(
-                "skips up to {skipped} stored messages, because a new group starts at the end; run `skylark group reset` to receive them, and set `from` or use a worker"
-            );
-            self.warn(id, topic, Warning::Skipped, &text);
-        }
         if (1..concurrency).contains(&limit) {
             let text = format!("has a concurrency of {concurrency}, but can process only {limit} at a time; {remedy}");
             self.warn(id, topic, Warning::CappedConcurrency, &text);

@@ -95,6 +95,8 @@ objects! {
         /// By queue ID, the offset from which `filter` has applied. The default is 0.
         filter_from: Vec<i64> = "filterFrom",
         group: String = "group",
+        /// Set once a worker has left a job for another worker.
+        has_workers: Option<bool> = "hasWorkers",
         /// The filters of the members while they differ, each as `TAG:` or `SQL92:` and the expression.
         shared: Option<Vec<String>> = "shared",
         is_sql: bool = "sql",

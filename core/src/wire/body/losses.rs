@@ -10,7 +10,11 @@ objects! {
         /// The losses that the deletion in progress causes if the log's start passes their `position`. On a slave, the
         /// deleted history, and the deleted deferred messages, each with its due time in `at`.
         expected: Vec<Loss> = "expected",
+        /// The broker's first start after the last import, in Unix ms, or 0 until that start.
+        imported_at: Option<i64> = "importedAt",
         losses: Vec<Loss> = "losses",
+        /// The broker's first start after the last promotion or loss of a part of its log, in Unix ms.
+        rolled_back_at: Option<i64> = "rolledBackAt",
         /// Whether the broker last ran as a slave, which reports nothing that its retention deletes.
         was_slave: bool = "slave",
     }
@@ -61,6 +65,11 @@ crate::named_enum! {
         /// No consumer whose filter had matched the messages returned in time.
         Unmatched = "unmatched",
     }
+}
+
+impl LossTable {
+    /// The file that an import writes.
+    pub const AFTER_IMPORT: &[u8] = br#"{"importedAt":0}"#;
 }
 
 impl Loss {

@@ -28,6 +28,8 @@ pub struct OffsetTable {
     pub light: Vec<LightGroupOffsets>,
     /// Only Skylark brokers read this.
     pub subscriptions: Vec<SavedSubscription>,
+    /// The offset resets that their groups have not seen yet. Only Skylark brokers read this.
+    pub resets: Vec<GroupOffsets>,
 }
 
 /// A consumer group's offsets in the light queues whose names start with the same prefix.
@@ -118,10 +120,8 @@ impl SavedInFlight {
                         let mut number = || numbers.next().ok_or(malformed("in-flight range"));
                         let (first, count, popped_at) = (number()?.max(0), number()?, Unix(number()?));
                         let (visible_at, redeliveries) = (number()?, i32::try_from(number()?).unwrap_or(0));
-                        try_push(
-                            &mut saved.ranges,
-                            InFlightRange { first, count, popped_at, visible_at, redeliveries },
-                        )?;
+                        // The size of the input bounds the number of ranges.
+                        saved.ranges.push(InFlightRange { first, count, popped_at, visible_at, redeliveries });
                     }
                 }
                 _ => r.skip()?,
@@ -142,7 +142,67 @@ pub struct GroupOffsets {
     pub queues: Vec<(i32, i64)>,
 }
 
+impl GroupOffsets {
+    fn write(&self, o: &mut Object<'_>) {
+        let key = |out: &mut Vec<u8>| {
+            out.push(b'"');
+            json::escaped(out, &self.topic);
+            out.push(b'@');
+            json::escaped(out, &self.group);
+            out.push(b'"');
+        };
+        o.raw_key(key, |out| {
+            json::object(out, |o| {
+                for (queue, offset) in &self.queues {
+                    o.raw_key(|out| json::int(out, (*queue).into()), |out| json::int(out, *offset));
+                }
+            });
+        });
+    }
+
+    fn read_all(r: &mut Reader<'_>) -> Result<Vec<Self>, WireError> {
+        let mut entries = Vec::new();
+        r.object(|r, key| {
+            let (topic, group) = key.split_once('@').unwrap_or((&key, ""));
+            let mut entry = Self { topic: topic.to_owned(), group: group.to_owned(), queues: Vec::new() };
+            r.object(|r, queue| {
+                let queue = queue.parse().map_err(|_| WireError::Malformed { item: "queue id", at: 0 })?;
+                let offset = r.i64()?;
+                try_push(&mut entry.queues, (queue, offset))
+            })?;
+            try_push(&mut entries, entry)
+        })?;
+        Ok(entries)
+    }
+}
+
 impl OffsetTable {
+    /// Replaces the state of each (group, topic) pair in `recentOffsets.json`, unless the table is newer. Returns whether
+    /// it did.
+    pub fn merge(&mut self, recent: Self) -> bool {
+        if recent.entries.is_empty() || recent.version.counter <= self.version.counter {
+            return false;
+        }
+        let is_kept =
+            |group: &str, topic: &str| !recent.entries.iter().any(|it| it.group == group && it.topic == topic);
+        self.entries.retain(|it| is_kept(&it.group, &it.topic));
+        self.resets.retain(|it| is_kept(&it.group, &it.topic));
+        self.in_flight.retain(|it| is_kept(&it.group, &it.topic));
+        self.subscriptions.retain(|it| is_kept(&it.group, &it.topic));
+        self.version = recent.version;
+        self.entries.extend(recent.entries);
+        self.resets.extend(recent.resets);
+        self.in_flight.extend(recent.in_flight);
+        self.subscriptions.extend(recent.subscriptions);
+        true
+    }
+
+    /// Like [`Self::merge`], for the contents of the files. Returns `None` if `offsets` stays as it is.
+    pub fn merge_files(offsets: &[u8], recent: &[u8]) -> Option<Vec<u8>> {
+        let (recent, mut table) = (Self::decode(recent).ok()?, Self::decode(offsets).ok()?);
+        table.merge(recent).then(|| table.to_file())
+    }
+
     /// Encodes `consumerOffset.json`.
     pub fn to_file(&self) -> Vec<u8> {
         json::pretty(&encode_object(|o| {
@@ -156,24 +216,10 @@ impl OffsetTable {
             if !self.subscriptions.is_empty() {
                 o.put("subscriptions", &self.subscriptions);
             }
-            o.object("offsetTable", |o| {
-                for entry in &self.entries {
-                    let key = |out: &mut Vec<u8>| {
-                        out.push(b'"');
-                        json::escaped(out, &entry.topic);
-                        out.push(b'@');
-                        json::escaped(out, &entry.group);
-                        out.push(b'"');
-                    };
-                    o.raw_key(key, |out| {
-                        json::object(out, |o| {
-                            for (queue, offset) in &entry.queues {
-                                o.raw_key(|out| json::int(out, (*queue).into()), |out| json::int(out, *offset));
-                            }
-                        });
-                    });
-                }
-            });
+            if !self.resets.is_empty() {
+                o.object("resets", |o| self.resets.iter().for_each(|entry| entry.write(o)));
+            }
+            o.object("offsetTable", |o| self.entries.iter().for_each(|entry| entry.write(o)));
         }))
     }
 
@@ -191,17 +237,8 @@ impl OffsetTable {
                 "lightOffsets" => {
                     r.object(|r, key| LightGroupOffsets::read(&key, r).map(|offsets| table.light.push(offsets)))?;
                 }
-                "offsetTable" => r.object(|r, key| {
-                    let (topic, group) = key.split_once('@').unwrap_or((&key, ""));
-                    let mut entry =
-                        GroupOffsets { topic: topic.to_owned(), group: group.to_owned(), queues: Vec::new() };
-                    r.object(|r, queue| {
-                        let queue = queue.parse().map_err(|_| WireError::Malformed { item: "queue id", at: 0 })?;
-                        let offset = r.i64()?;
-                        try_push(&mut entry.queues, (queue, offset))
-                    })?;
-                    try_push(&mut table.entries, entry)
-                })?,
+                "resets" => table.resets = GroupOffsets::read_all(r)?,
+                "offsetTable" => table.entries = GroupOffsets::read_all(r)?,
                 _ => r.skip()?,
             }
             Ok(())

@@ -19,7 +19,9 @@ use skylark_core::ids::LogPos;
 use skylark_core::record::raft_marker::RAFT_TOPIC;
 use skylark_core::record::{DelayLevels, Record};
 use skylark_core::time::Unix;
+use skylark_core::wire::body::OffsetTable;
 use skylark_core::wire::body::catalog::CatalogFile;
+use skylark_core::wire::body::losses::LossTable;
 use skylark_core::wire::body::settings::SettingTable;
 use skylark_core::wire::body::{RaftMeta, TopicConfigTable};
 use skylark_store::archive::{ArchiveError, Header, RangeScan, Reader, SECTION_SIZE, Section, Writer, scan_range};
@@ -237,12 +239,21 @@ fn read_tables(
         recent = bytes.to_vec();
         TopicConfigTable::decode(bytes).is_ok()
     })?);
+    let mut recent_offsets = Vec::new();
+    saved.warnings.extend(read(Table::RecentOffsets, &mut |bytes| {
+        recent_offsets = bytes.to_vec();
+        OffsetTable::decode(bytes).is_ok()
+    })?);
     // Reverse the order in which a broker saves the tables, so that an online export never sees the topic table without
     // a deleted topic and the deletion table without its deletion.
     for &table in Table::BROKER_TABLES.iter().rev().filter(|table| table.is_archived() && **table != Table::Catalog) {
         let mut content = None;
         saved.warnings.extend(read(table, &mut |bytes| {
-            let merged = (table == Table::Topics).then(|| TopicConfigTable::merge_files(bytes, &recent)).flatten();
+            let merged = match table {
+                Table::Topics => TopicConfigTable::merge_files(bytes, &recent),
+                Table::ConsumerOffsets => OffsetTable::merge_files(bytes, &recent_offsets),
+                _ => None,
+            };
             content =
                 SavedTables::default().read(table, bytes).is_ok().then(|| merged.unwrap_or_else(|| bytes.to_vec()));
             content.is_some()
@@ -656,6 +667,7 @@ impl Importer {
             result = Some(recovered);
         }
         self.light.flush()?;
+        tables::write(&self.store_dir.files, &self.store_dir.path, Table::Losses, LossTable::AFTER_IMPORT)?;
         tables::write(&self.store_dir.files, &self.store_dir.path, Table::Checkpoint, &checkpoint)?;
         self.store_dir.close_cleanly()?;
         Ok(result)

@@ -42,9 +42,10 @@ pub struct Consume {
     #[arg(long, alias = "tag", default_value = "*")]
     tags: String,
     /// Start position if there is no committed offset: `latest` or `last` (new messages only), `earliest` or `first`, a
-    /// duration ago (`15m`), or a timestamp (`2030-01-31T08:00:00Z` or Unix milliseconds).
-    #[arg(long, value_name = "POSITION", default_value = "latest", value_parser = time::parse_position)]
-    from: StartFrom,
+    /// duration ago (`15m`), or a timestamp (`2030-01-31T08:00:00Z` or Unix milliseconds). The default is `earliest`
+    /// with --group, and `latest` without it.
+    #[arg(long, value_name = "POSITION", value_parser = time::parse_position)]
+    from: Option<StartFrom>,
     /// Exit after N messages.
     #[arg(long, value_name = "N")]
     count: Option<u64>,
@@ -74,13 +75,13 @@ impl Consume {
         };
         let builder = builder
             .tags(&self.tags)
-            .from(self.from)
             .prefetch(256)
             .on_gap(|gap| eprint_line!("warning: {}", escape::line(&gap.to_string())))
             .on_lite_unsubscribed(|name| eprint_line!("warning: another consumer took over lite topic '{name}'"));
-        match self.offset {
-            Some(offset) => builder.from_offset(offset),
-            None => builder,
+        match (self.offset, self.from) {
+            (Some(offset), _) => builder.from_offset(offset),
+            (None, Some(from)) => builder.from(from),
+            (None, None) => builder,
         }
     }
 
@@ -94,7 +95,7 @@ impl Consume {
         let source = format!("{source} of topic '{}'", self.topic.get());
         match (&self.group, self.from, self.offset) {
             (Some(group), ..) => format!("consuming from {source} in consumer group '{group}'"),
-            (None, StartFrom::Last, None) => {
+            (None, None | Some(StartFrom::Last), None) => {
                 format!("waiting for new messages on {source}; use --from earliest to include existing messages")
             }
             (None, ..) => format!("consuming from {source}"),

@@ -317,12 +317,17 @@ fn ordered_consumers_keep_the_order_of_a_key_across_filters_and_pull_again_after
 }
 
 #[test]
-fn jobs_wait_ten_minutes_for_a_worker_that_restarts_also_across_a_failover() {
-    for (absent_ms, fails_over) in [(580_000, false), (30_000, true), (700_000, false)] {
+fn messages_wait_ten_minutes_for_a_consumer_and_longer_for_a_worker_also_across_a_failover() {
+    for (kind, absent_ms, fails_over) in [
+        (Kind::Pop, 580_000, false),
+        (Kind::Worker, 30_000, true),
+        (Kind::Pop, 700_000, false),
+        (Kind::Worker, 700_000, true),
+    ] {
         let mut fixture = Fixture::with_raft("G");
         fixture.has_failures = false;
-        fixture.join(Kind::Worker, "T", "a");
-        let other = fixture.join(Kind::Worker, "T", "b");
+        fixture.join(kind, "T", "a");
+        let other = fixture.join(kind, "T", "b");
         fixture.run(1000);
         fixture.leave(other);
         fixture.send(10, &[("T", "a"), ("T", "b")]);
@@ -333,24 +338,41 @@ fn jobs_wait_ten_minutes_for_a_worker_that_restarts_also_across_a_failover() {
         }
         fixture.send(10, &[("T", "a"), ("T", "b")]);
         fixture.run(absent_ms);
-        assert_eq!((fixture.done.len(), fixture.lost()), (20, absent_ms > 600_000));
-        fixture.join(Kind::Worker, "T", "b");
+        assert_eq!((fixture.done.len(), fixture.lost()), (20, kind == Kind::Pop && absent_ms > 600_000));
+        fixture.join(kind, "T", "b");
         fixture.run(5000);
         assert_eq!(fixture.done.len(), if fixture.lost() { 20 } else { 40 });
     }
 }
 
 #[test]
-fn named_group_with_one_filter_at_a_time_skips_other_messages() {
+fn consumer_group_with_one_filter_at_a_time_skips_other_messages() {
     let mut fixture = Fixture::new("G");
-    let old = fixture.join(Kind::Worker, "T", "a");
+    let old = fixture.join(Kind::Pop, "T", "a");
     fixture.send(10, &[("T", "a"), ("T", "b")]);
     fixture.run(5000);
     fixture.leave(old);
-    fixture.join(Kind::Worker, "T", "b");
+    fixture.join(Kind::Pop, "T", "b");
     fixture.send(10, &[("T", "a"), ("T", "b")]);
     fixture.run(20_000);
     assert_eq!((fixture.done.len(), fixture.activity().iter().map(|it| it.lag).sum(), fixture.lost()), (20, 0, false));
+}
+
+#[test]
+fn named_group_keeps_many_jobs_for_a_late_worker_across_a_failover() {
+    let mut fixture = Fixture::with_raft("G");
+    fixture.has_failures = false;
+    fixture.join(Kind::Worker, "T", "a");
+    for tag in [["b"; 9].as_slice(), &["a"]].concat().repeat(60) {
+        fixture.submit("T", tag, |message| message.by("one queue"));
+    }
+    fixture.run(10_000);
+    assert_eq!(fixture.done.len(), 60);
+    let leader = fixture.masters()[0];
+    fixture.world.kill(leader);
+    fixture.run(70_000);
+    fixture.join(Kind::Worker, "T", "b");
+    assert_eq!(fixture.finish(60), Ok(()));
 }
 
 #[test]

@@ -394,15 +394,16 @@ fn settings_that_do_not_take_effect_are_reported_once() {
     let now = fixture.world.now;
     fixture.world.as_client(client).subscribe(now, "other", "typo", from_first()).expect("subscribed");
     fixture.run(10_000);
+    assert_eq!(fixture.done.len(), 20, "a new group starts at the first message");
     fixture.retry.delay = Some(21_600_000);
     fixture.send("fail", 3, 0);
     fixture.run(1000);
     (0..4).for_each(|_| _ = fixture.start(from_first(), Handling::default()));
     fixture.run(60_000);
-    let expected = ["skips up to 20 stored", "only 4 at a time", "topic 'typo'", "after 7200000 ms", "is idle"];
+    let expected = ["only 4 at a time", "topic 'typo'", "after 7200000 ms", "is idle"];
     let warnings = fixture.warnings();
     assert!(
-        warnings.len() == 5 && warnings.iter().zip(expected).all(|(text, part)| text.contains(part)),
+        warnings.len() == 4 && warnings.iter().zip(expected).all(|(text, part)| text.contains(part)),
         "{warnings:#?}"
     );
 }

@@ -223,6 +223,7 @@ fn broker_files_match_java_layout() {
     assert_eq!(TopicConfigTable::decode(file.as_bytes()), Ok(topics));
     let offsets = OffsetTable {
         subscriptions: Vec::new(),
+        resets: Vec::new(),
         version: VERSION,
         entries: vec![
             GroupOffsets { topic: "TopicA".into(), group: "G\"A".into(), queues: vec![(0, 15), (1, 20)] },

@@ -18,6 +18,8 @@
 use alloc::sync::Arc;
 use core::ops::Range;
 
+use super::offset_set::OffsetSet;
+use super::unclaimed::{OVERFLOW, is_overflow};
 use super::{ConsumerOffsets, touch};
 use crate::consume::failure::{Failure, Terms};
 use skylark_core::ordered::{OrdMap, OrdSet};
@@ -103,18 +105,77 @@ pub(super) struct InFlightQueue {
     /// With orderly pops, the map can also hold offsets at or after `next`. Those messages await redelivery, and their
     /// entries only preserve the redelivery count.
     pub(super) messages: OrdMap<i64, InFlightMessage>,
+    /// The unclaimed messages that are not in `messages`. They count toward no limit.
+    pub(super) overflow: OffsetSet,
     /// No popped message in this queue reaches the end of its invisible time before this instant.
     pub(super) due: Instant,
     /// The `attemptId` of the last orderly pop, by which a client's retry of that pop is recognized. May be empty.
     /// `None` for unordered pops.
     pub(super) order: Option<String>,
-    /// Whether `messages` has had an unclaimed message.
+    /// Whether the queue has had an unclaimed message.
     pub(super) has_unclaimed: bool,
     /// By selector ID, the offset below which that filter has rejected every unclaimed message.
     pub(super) cursors: OrdMap<u64, i64>,
 }
 
 impl InFlightQueue {
+    pub(super) fn get(&self, offset: i64) -> Option<&InFlightMessage> {
+        self.messages.get(&offset).or_else(|| self.overflow.contains(offset).then_some(&OVERFLOW))
+    }
+
+    /// Returns the lowest offset that is not acknowledged.
+    pub(super) fn first(&self) -> Option<i64> {
+        self.messages.keys().next().copied().into_iter().chain(self.overflow.first()).min()
+    }
+
+    /// Returns the offsets below `end` that are not acknowledged, in no particular order.
+    pub(super) fn offsets_below(&self, end: i64) -> impl Iterator<Item = i64> {
+        self.messages.range(..end).map(|(offset, _)| *offset).chain(self.overflow.within(0..end).flatten())
+    }
+
+    pub(super) fn save(&self, (group, topic, queue): &GroupQueue, now: Now) -> SavedInFlight {
+        let mut ranges: Vec<InFlightRange> = Vec::new();
+        for (offset, message) in &self.messages {
+            message.add_to(&mut ranges, *offset, now);
+        }
+        for range in self.overflow.within(0..i64::MAX) {
+            // A restore reads at most `MAX_ENTRIES` messages from one range.
+            for first in range.clone().step_by(MAX_ENTRIES) {
+                let count = (range.end - first).min(MAX_ENTRIES as i64);
+                ranges.push(InFlightRange {
+                    first,
+                    count,
+                    popped_at: OVERFLOW.popped_at,
+                    visible_at: 0,
+                    redeliveries: UNCLAIMED,
+                });
+            }
+        }
+        SavedInFlight {
+            topic: topic.clone(),
+            group: group.clone(),
+            queue: *queue,
+            next: self.next,
+            ordered_attempt: self.order.clone(),
+            ranges,
+        }
+    }
+
+    /// Adds the messages at `offsets`, whose saved or replicated state is `range`.
+    pub(super) fn load(&mut self, offsets: Range<i64>, range: &InFlightRange, now: Now) {
+        self.has_unclaimed |= range.redeliveries == UNCLAIMED;
+        if is_overflow(range) {
+            self.overflow.insert(offsets);
+        } else {
+            self.messages.extend(offsets.map(|offset| (offset, InFlightMessage::from_range(range, now))));
+        }
+    }
+
+    pub(super) fn remove(&mut self, offset: i64) {
+        self.messages.remove(&offset);
+        self.overflow.remove(offset..offset.saturating_add(1));
+    }
+
     fn is_expired(&self, now: Instant) -> bool {
         self.messages.values().all(|message| message.expires_at <= now)
     }
@@ -132,9 +193,9 @@ impl InFlightQueue {
 pub(super) struct InFlightChanges(pub(super) Option<OrdMap<GroupQueue, OrdSet<i64>>>);
 
 impl InFlightChanges {
-    fn mark<'a>(&mut self, group_queue: &GroupQueue, offsets: impl IntoIterator<Item = &'a i64>) {
+    fn mark(&mut self, group_queue: &GroupQueue, offsets: impl IntoIterator<Item = i64>) {
         if let Some(changes) = self.0.as_mut().filter(|_| cfg!(feature = "raft")) {
-            changes.entry(group_queue.clone()).or_default().extend(offsets.into_iter().copied());
+            changes.entry(group_queue.clone()).or_default().extend(offsets);
         }
     }
 }
@@ -163,7 +224,7 @@ impl InFlight {
     pub(super) fn clear_queue(&mut self, group_queue: &GroupQueue) {
         if let Some(state) = self.table.remove(group_queue) {
             self.count -= state.messages.len();
-            self.changes.mark(group_queue, state.messages.keys());
+            self.changes.mark(group_queue, state.offsets_below(i64::MAX));
         }
     }
 
@@ -175,9 +236,9 @@ impl InFlight {
         }
         let group_queue = (group.into(), topic.into(), queue_id);
         let Some(state) = self.table.get_mut(&group_queue) else { return offset };
-        let consumed = state.messages.take_below(&offset);
-        self.count -= consumed.len();
-        self.changes.mark(&group_queue, consumed.keys());
+        self.changes.mark(&group_queue, state.offsets_below(offset));
+        self.count -= state.messages.take_below(&offset).len();
+        state.overflow.remove(0..offset);
         state.next = state.next.max(offset);
         self.update_committed(&group_queue).unwrap_or(offset)
     }
@@ -205,7 +266,7 @@ impl InFlight {
             state.due = state.due.min(state.next_due());
             self.due = self.due.min(state.due);
         }
-        let (first, next) = (state.messages.keys().next().copied(), state.next);
+        let (first, next) = (state.first(), state.next);
         if first.is_none() {
             self.table.remove(group_queue);
         }
@@ -214,21 +275,7 @@ impl InFlight {
 
     /// Returns the in-flight state in its file format.
     pub(super) fn save(&self, now: Now) -> Vec<SavedInFlight> {
-        let state = |((group, topic, queue), state): (&GroupQueue, &InFlightQueue)| {
-            let mut ranges: Vec<InFlightRange> = Vec::new();
-            for (offset, message) in &state.messages {
-                message.add_to(&mut ranges, *offset, now);
-            }
-            SavedInFlight {
-                topic: topic.clone(),
-                group: group.clone(),
-                queue: *queue,
-                next: state.next,
-                ordered_attempt: state.order.clone(),
-                ranges,
-            }
-        };
-        self.table.iter().map(state).collect()
+        self.table.iter().map(|(queue, state)| state.save(queue, now)).collect()
     }
 
     /// Restores the saved in-flight messages. `end` returns a queue's end offset. Messages at or beyond that offset
@@ -237,20 +284,18 @@ impl InFlight {
         let mut in_flight = Self::default();
         for SavedInFlight { topic, group, queue, next, ordered_attempt, ranges } in saved {
             let end = end(&topic, queue);
-            let mut messages = OrdMap::new();
+            let mut state = InFlightQueue { next: next.min(end), order: ordered_attempt, ..InFlightQueue::default() };
             for range in ranges {
-                let entry = InFlightMessage::from_range(&range, now);
                 let offsets = range.first..range.first.saturating_add(range.count.min(MAX_ENTRIES as i64)).min(end);
-                messages.extend(offsets.map(|offset| (offset, entry.clone())));
+                state.load(offsets, &range, now);
             }
-            if messages.is_empty() {
+            if state.first().is_none() {
                 continue;
             }
-            in_flight.count += messages.len();
-            let (has_unclaimed, order) = (messages.values().any(InFlightMessage::is_unclaimed), ordered_attempt);
-            let mut state =
-                InFlightQueue { next: next.min(end), messages, order, has_unclaimed, ..InFlightQueue::default() };
-            state.due = state.next_due();
+            in_flight.count += state.messages.len();
+            if state.overflow.len() == 0 {
+                state.due = state.next_due();
+            }
             in_flight.table.insert((group, topic, queue), state);
         }
         in_flight
@@ -327,7 +372,10 @@ impl ConsumerOffsets {
         in_flight.count -= state.messages.len();
         let replaced =
             state.messages.keys().take(if order.is_some() || state.order.is_some() { usize::MAX } else { 0 });
-        in_flight.changes.mark(group_queue, replaced.chain(offsets));
+        in_flight.changes.mark(group_queue, replaced.chain(offsets).copied());
+        for offset in offsets {
+            state.overflow.remove(*offset..offset + 1);
+        }
         if order.is_none() && state.order.is_some() {
             // An unordered pop discards the state of earlier orderly pops.
             (state.messages, state.next, state.due) = (OrdMap::new(), next, NEVER);
@@ -366,12 +414,12 @@ impl ConsumerOffsets {
     /// time `at`.
     pub fn acknowledge(&mut self, group_queue: &GroupQueue, offset: i64, at: Unix) -> bool {
         let Some(state) = self.in_flight.table.get_mut(group_queue) else { return false };
-        if state.messages.get(&offset).is_none_or(|message| message.popped_at != at) {
+        if state.get(offset).is_none_or(|message| message.popped_at != at) {
             return false;
         }
-        state.messages.remove(&offset);
-        self.in_flight.count -= 1;
-        self.in_flight.changes.mark(group_queue, [&offset]);
+        self.in_flight.count -= usize::from(state.messages.contains_key(&offset));
+        state.remove(offset);
+        self.in_flight.changes.mark(group_queue, [offset]);
         self.sync_committed(group_queue);
         true
     }
@@ -395,14 +443,14 @@ impl ConsumerOffsets {
         (message.popped_at, message.expires_at, message.is_suspended) = (new, until, suspend);
         state.due = if state.order.is_some() { state.next_due() } else { state.due.min(until) };
         self.in_flight.due = self.in_flight.due.min(state.due);
-        self.in_flight.changes.mark(group_queue, [&offset]);
+        self.in_flight.changes.mark(group_queue, [offset]);
         self.dirty = true;
         Some(new)
     }
 
     /// Returns the state of a message that is popped and not yet acknowledged.
     pub fn in_flight_message(&self, group_queue: &GroupQueue, offset: i64) -> Option<&InFlightMessage> {
-        self.in_flight.table.get(group_queue)?.messages.get(&offset)
+        self.in_flight.table.get(group_queue)?.get(offset)
     }
 
     /// Like [`Self::in_flight_message`], to change a message that has just been popped or delayed.
@@ -445,6 +493,7 @@ impl ConsumerOffsets {
         }
         for (group_queue, state) in &mut self.in_flight.table {
             if state.due <= now && expired.len() < max {
+                self.in_flight.count += state.refill_from_overflow();
                 state.due = state.next_due();
                 if state.order.is_none() {
                     let timed_out = state.messages.iter().filter(|(_, message)| message.expires_at <= now);
@@ -477,7 +526,7 @@ impl ConsumerOffsets {
         }
         let state = self.in_flight.table.get(&(group.into(), topic.into(), queue_id))?;
         let awaiting_redelivery = state.messages.range(state.next..).count();
-        Some(((state.messages.len() - awaiting_redelivery) as i64, state.next))
+        Some(((state.messages.len() + state.overflow.len() - awaiting_redelivery) as i64, state.next))
     }
 
     /// Returns how many of `offsets` are acknowledged, although the committed offset has not passed them.
@@ -485,7 +534,7 @@ impl ConsumerOffsets {
         self.in_flight.table.get(&(group.into(), topic.into(), queue_id)).map_or(0, |state| {
             let start = offsets.start.max(self.get(group, topic, queue_id).unwrap_or(0));
             let end = offsets.end.min(state.next).max(start);
-            end - start - state.messages.range(start..end).count() as i64
+            end - start - state.messages.range(start..end).count() as i64 - state.overflow.count(start..end)
         })
     }
 

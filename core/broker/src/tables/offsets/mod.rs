@@ -6,6 +6,8 @@
 
 pub mod in_flight;
 pub mod light;
+mod offset_set;
+pub mod recent;
 #[cfg(feature = "raft")]
 pub mod replicate;
 pub mod subscriptions;
@@ -50,7 +52,7 @@ pub struct ConsumerOffsets {
     /// The number of (group, topic) pairs, and the total number of queues in them.
     count: (usize, usize),
     /// Offset resets that the consumer group has not seen yet. The broker ignores offset commits for these queues until
-    /// the group's next pull or pop. Not persisted.
+    /// the group's next pull or pop.
     resets: OrdMap<(String, String, u32), i64>,
     /// The offset that each consumer group has pulled up to. Not persisted.
     pull_offsets: OrdMap<String, OrdMap<String, QueueOffsets>>,
@@ -130,6 +132,7 @@ impl ConsumerOffsets {
         self.try_commit(max, group, topic, queue_id, offset)?;
         touch(&mut self.touched, group, topic);
         self.resets.insert(group_queue, offset);
+        self.dirty = true;
         Ok(())
     }
 
@@ -199,6 +202,7 @@ impl ConsumerOffsets {
         }
         let (group_queue, offset) = self.resets.remove_entry(&(group.into(), topic.into(), queue_id))?;
         self.changes.mark(|| group_queue);
+        self.dirty = true;
         Some(offset)
     }
 
@@ -350,21 +354,35 @@ impl ConsumerOffsets {
 
     /// Returns the table in its file format.
     pub fn table(&self, now: Now, counter: i64) -> OffsetTable {
-        let mut entries = Vec::new();
-        for (group, topics) in &self.table {
-            for (topic, queue_offsets) in topics {
-                let queues = queue_offsets.iter().map(|(id, offset)| (*id as i32, *offset)).collect();
-                entries.push(GroupOffsets { topic: topic.clone(), group: group.clone(), queues });
-            }
-        }
-        let version = DataVersion { state_version: self.reset_count.saturating_add(1), timestamp: now.wall.0, counter };
-        OffsetTable {
-            version,
-            entries,
+        let mut table = OffsetTable {
+            version: self.version(now, counter),
             in_flight: self.in_flight.save(now),
             light: self.light.save(),
             subscriptions: self.subscriptions.iter().cloned().collect(),
+            ..OffsetTable::default()
+        };
+        for (group, topics) in &self.table {
+            for topic in topics.keys() {
+                self.add_pair(&mut table, group, topic);
+            }
         }
+        table
+    }
+
+    fn version(&self, now: Now, counter: i64) -> DataVersion {
+        DataVersion { state_version: self.reset_count.saturating_add(1), timestamp: now.wall.0, counter }
+    }
+
+    /// Adds a group's offsets and pending resets in a topic to `table`.
+    fn add_pair(&self, table: &mut OffsetTable, group: &str, topic: &str) {
+        let Some(offsets) = self.queue_offsets(group, topic) else { return };
+        let queues: Vec<_> = offsets.iter().map(|(id, offset)| (*id as i32, *offset)).collect();
+        let mut resets = queues.clone();
+        resets.retain(|(id, _)| self.has_pending_reset(group, topic, *id as u32));
+        if !resets.is_empty() {
+            table.resets.push(GroupOffsets { topic: topic.into(), group: group.into(), queues: resets });
+        }
+        table.entries.push(GroupOffsets { topic: topic.into(), group: group.into(), queues });
     }
 
     /// Restores the table and clamps each offset in an ordinary queue to the queue's end. Ignores negative queue ids and offsets.
@@ -389,13 +407,20 @@ impl ConsumerOffsets {
         offsets.dirty = false;
         offsets.in_flight = InFlight::restore(table.in_flight, now, &end);
         offsets.clamp(end);
+        for GroupOffsets { topic, group, queues } in table.resets {
+            for (id, _) in queues {
+                if let Some(offset) = offsets.get(&group, &topic, id as u32) {
+                    offsets.resets.insert((group.clone(), topic.clone(), id as u32), offset);
+                }
+            }
+        }
         offsets
     }
 
-    /// Replaces all offsets with the master's.
+    /// Replaces all offsets with the master's. Only the master delivers its pending resets.
     pub fn replace_with(&mut self, table: OffsetTable, now: Now, end: impl Fn(&str, u32) -> i64) {
         let required_flush_pos = self.required_flush_pos;
-        *self = Self { required_flush_pos, dirty: true, ..Self::restore(table, now, end) };
+        *self = Self { required_flush_pos, dirty: true, resets: OrdMap::new(), ..Self::restore(table, now, end) };
     }
 
     /// Returns whether the table changed since the last call to [`Self::take_dirty`].

@@ -1,6 +1,6 @@
 //! Reads consumer offsets and in-flight messages on a Raft leader, and writes them on the other nodes.
 
-use super::in_flight::{GroupQueue, InFlightMessage};
+use super::in_flight::GroupQueue;
 use super::{ConsumerOffsets, touch};
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::prelude::*;
@@ -51,7 +51,7 @@ impl ConsumerOffsets {
 
     /// Returns the offsets of all in-flight messages, by queue.
     pub fn in_flight_offsets(&self) -> impl Iterator<Item = (GroupQueue, OrdSet<i64>)> {
-        self.in_flight.table.iter().map(|(queue, state)| (queue.clone(), state.messages.keys().copied().collect()))
+        self.in_flight.table.iter().map(|(queue, state)| (queue.clone(), state.offsets_below(i64::MAX).collect()))
     }
 
     /// Returns the current state of the lowest offsets in `changed`, and removes those offsets from the set.
@@ -70,7 +70,7 @@ impl ConsumerOffsets {
             ..InFlightUpdate::default()
         };
         for offset in core::iter::from_fn(|| changed.pop_first()).take(MAX_UPDATE_MESSAGES) {
-            match state.and_then(|state| state.messages.get(&offset)) {
+            match state.and_then(|state| state.get(offset)) {
                 Some(message) => message.add_to(&mut update.ranges, offset, now),
                 None => update.removed.push(offset),
             }
@@ -95,18 +95,18 @@ impl ConsumerOffsets {
         let in_flight = &mut self.in_flight;
         let state = in_flight.table.entry(group_queue.clone()).or_default();
         in_flight.count -= state.messages.len();
-        update.removed.iter().for_each(|offset| _ = state.messages.remove(offset));
+        update.removed.iter().for_each(|offset| state.remove(*offset));
         for range in &update.ranges {
-            state.has_unclaimed |= range.redeliveries == super::in_flight::UNCLAIMED;
             let offsets = range.first..range.first.saturating_add(range.count.min(MAX_UPDATE_MESSAGES as i64));
-            state.messages.extend(offsets.map(|offset| (offset, InFlightMessage::from_range(range, now))));
+            offsets.clone().for_each(|offset| state.remove(offset));
+            state.load(offsets, range, now);
         }
         in_flight.count += state.messages.len();
         // The first scan for expired messages computes the real deadlines.
         (state.next, state.due, in_flight.due) = (update.next, Instant(0), Instant(0));
         state.order.clone_from(&update.order);
         state.cursors.clear();
-        if state.messages.is_empty() {
+        if state.first().is_none() {
             in_flight.table.remove(group_queue);
         }
         self.dirty = true;
@@ -115,6 +115,7 @@ impl ConsumerOffsets {
     /// Stores an offset from the leader. `is_reset` marks an offset reset that the consumer group has not seen yet.
     pub fn apply_offset(&mut self, group_queue: &GroupQueue, offset: i64, is_reset: bool) {
         self.set(&group_queue.0, &group_queue.1, group_queue.2, offset);
+        self.dirty |= is_reset || self.resets.contains_key(group_queue);
         if is_reset {
             self.resets.insert(group_queue.clone(), offset);
         } else {

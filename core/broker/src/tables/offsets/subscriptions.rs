@@ -97,6 +97,16 @@ impl ConsumerOffsets {
         }
     }
 
+    /// Records that the unclaimed messages of a group in a topic are jobs.
+    pub fn record_worker(&mut self, now: Unix, group: &str, topic: &str) {
+        if self.subscriptions.get(group, topic).is_none_or(|row| row.has_workers.is_none()) {
+            self.put_subscription(SavedSubscription {
+                has_workers: Some(true),
+                ..self.subscription_or_new(now, group, topic)
+            });
+        }
+    }
+
     /// Records that a group reads a topic with a filter, or with several if `filter` is `None`.
     pub fn record_use(&mut self, now: Unix, (group, topic): (&str, &str), filter: Option<FilterText<'_>>) {
         let is_sql = filter.is_some_and(|filter| filter.is_sql);

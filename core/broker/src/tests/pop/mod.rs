@@ -3,6 +3,7 @@
 mod notification;
 mod orderly;
 mod priority;
+mod waiting;
 
 use super::consumer_groups::consumer_heartbeat;
 use super::deferred::{RestartableBroker, Shutdown};

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::{join_all, try_join_all};
 use skylark_client::{
-    Client, ClientError, Code, Consumer, ConsumerEvent, ErrorKind, MessageQueue, OutgoingMessage, Producer,
+    Client, ClientError, Code, Consumer, ConsumerEvent, ErrorKind, MessageQueue, OutgoingMessage, Producer, StartFrom,
 };
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -85,7 +85,7 @@ impl Load {
             // A fixed assignment keeps rebalances out of the measurement.
             let (queues, members) = (queues.clone(), consumers.len());
             let is_own = move |queue: &MessageQueue| queues.binary_search(queue).unwrap_or(0) % members == index;
-            let builder = client.consumer(group, &resources.topic).tags(&resources.run_name);
+            let builder = client.consumer(group, &resources.topic).tags(&resources.run_name).from(StartFrom::Last);
             let builder =
                 builder.allocate(move |all, _, _| all.iter().filter(|queue| is_own(queue)).cloned().collect());
             self.consumers.push(builder.prefetch_bytes((256 << 20) / members).start()?);
