@@ -43,7 +43,8 @@ pub(crate) fn full_path(seconds: f64) -> f64 {
     let started = StdInstant::now();
     let now = || Now { mono: Instant(started.elapsed().as_micros() as u64), wall: Unix(1_700_000_000_000) };
     let recovered = RecoveredStore::empty(SEGMENT, true);
-    let mut broker = Broker::new(BrokerConfig::default(), Sink, recovered, SavedTables::default(), 1, now());
+    let config = BrokerConfig { flush: skylark_core::config::FlushMode::Async, ..BrokerConfig::default() };
+    let mut broker = Broker::new(config, Sink, recovered, SavedTables::default(), 1, now());
     let (mut workload, mut frames) = (Workload::default_sends(), Vec::new());
     (0..BATCH).for_each(|_| workload.write(&mut frames));
     let mut session = Session::new(ConnId(1));

@@ -29,7 +29,7 @@ pub(crate) fn contenders(args: &Args) -> Vec<Contender<'_>> {
 
 /// With `is_used`, each queue has one message, which the topic's own group has consumed.
 fn measure(program: &Path, topics: u32, is_used: bool) -> Figures {
-    let clusters = [(); 2].map(|()| Cluster::builder().start());
+    let clusters = [(); 2].map(|()| Cluster::builder().async_flush().start());
     let [old, _new] = clusters.each_ref().map(|cluster| BROKERS.map(|name| cluster.start_broker(name, "")));
     for broker in &old {
         fill(broker, topics, is_used);

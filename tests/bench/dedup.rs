@@ -32,7 +32,7 @@ pub(crate) fn measure(rounds: u32, seconds: f64) {
 }
 
 fn rate(is_raft: bool, (attributes, attempt): (&str, Option<Attempt>), seconds: f64) -> f64 {
-    let cluster = if is_raft { Cluster::raft(3) } else { Cluster::builder().masters(1).start() };
+    let cluster = if is_raft { Cluster::raft(3) } else { Cluster::builder().async_flush().masters(1).start() };
     let node = cluster.node(if is_raft { cluster.leader() } else { 0 });
     node.connect().create_topic_with(TOPIC, QUEUES as u32, attributes);
     let mut workload = Workload::attempts(SendSpec { body: BODY, json: true, batch: 1 }, QUEUES as usize, attempt);

@@ -35,7 +35,7 @@ pub(crate) fn measure(rounds: u32, seconds: f64) {
 }
 
 fn rate(is_raft: bool, is_forwarded: bool, window: u32, seconds: f64) -> f64 {
-    let cluster = if is_raft { Cluster::raft(3) } else { Cluster::builder().masters(1).start() };
+    let cluster = if is_raft { Cluster::raft(3) } else { Cluster::builder().async_flush().masters(1).start() };
     let (node, door) = (cluster.node(if is_raft { cluster.leader() } else { 0 }), reserve_address("127.0.0.1"));
     let _forwarder = cluster.start_broker("door", &format!("frontDoor={door}"));
     node.connect().create_topic(TOPIC, QUEUES as u32);

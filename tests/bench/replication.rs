@@ -11,10 +11,10 @@ const WINDOW: usize = 64;
 /// Measures a master alone, then a master with one slave. With `sync`, sends wait for the slave.
 pub(crate) fn slave(seconds: f64, sync: bool) -> [Sample; 2] {
     [false, true].map(|replicated| {
-        let cluster = Cluster::builder().start();
+        let cluster = Cluster::builder().async_flush().start();
         let master = cluster.start_broker(
             "a",
-            if replicated && sync { "haSlaves=127.0.0.1\nbrokerRole=SYNC_MASTER\n" } else { "haSlaves=127.0.0.1\n" },
+            if replicated && sync { "haSlaves=127.0.0.1\nbrokerRole=SYNC_MASTER\n" } else { "haSlaves=127.0.0.1\nbrokerRole=ASYNC_MASTER\n" },
         );
         let slave = replicated.then(|| cluster.start_broker("slave", "brokerName=a\nbrokerRole=SLAVE\nbrokerId=1\n"));
         if let Some(slave) = &slave {

@@ -176,7 +176,7 @@ for (const persist of ["relaxed", "strict"]) {
 }
 // The browser is closed because it continues to write to its database, which would slow down the following measurements.
 await context.close();
-const server = await startServer("--origin", new URL(files.address).origin);
+const server = await startServer("--flush", "async", "--origin", new URL(files.address).origin);
 const WINDOW = 64;
 const echo = new Worker(new URL("./echo.mjs", import.meta.url), { workerData: WINDOW * 1024 });
 const [echoUrl] = await once(echo, "message");

@@ -41,7 +41,7 @@ for (const engine of /** @type {const} */ (["firefox", "webkit"])) {
       await (await cluster.connect()).producer().send({ topic: "stored", body: "before the navigation" });
       return cluster.persisted;
     });
-    assert.equal(persisted, "relaxed");
+    assert.equal(persisted, "strict");
     await page.goto(`${files.address}?second`);
     const stored = await page.evaluate(async () => {
       const client = await (await (await import("/tab.js")).startTabCluster()).connect();

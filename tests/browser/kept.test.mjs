@@ -125,7 +125,7 @@ test("a second tab uses the cluster of the first, and takes it over when that cl
   const context = await browser.newContext();
   const one = await tab(context);
   const two = await tab(context);
-  assert.deepEqual(await two.evaluate(() => [cluster.persisted, cluster.owner]), ["relaxed", false]);
+  assert.deepEqual(await two.evaluate(() => [cluster.persisted, cluster.owner]), ["strict", false]);
   await send(one, "shared", 20, "one");
   await send(two, "shared", 20, "two");
   const [ones, twos] = [await take(one, "shared", "g1", 40), await take(two, "shared", "g2", 40)];
@@ -259,7 +259,7 @@ test("memory keeps nothing, and the same page may have it beside a kept one", as
   await send(page, "t", 3);
   assert.deepEqual(await page.evaluate(async () => (await indexedDB.databases()).map(({ name }) => name)), []);
   await start(page, { name: "other" });
-  assert.equal(await page.evaluate(() => cluster.persisted), "relaxed");
+  assert.equal(await page.evaluate(() => cluster.persisted), "strict");
   await context.close();
 });
 

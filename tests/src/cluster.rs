@@ -32,6 +32,11 @@ impl ClusterBuilder {
         Self { settings: self.settings + lines, ..self }
     }
 
+    /// Makes every broker acknowledge a send before its flush. Raft nodes ignore this.
+    pub fn async_flush(self) -> Self {
+        self.settings("flushDiskType=ASYNC_FLUSH\n")
+    }
+
     /// Adds lines to the configuration file of every server, including the NameServer.
     pub fn shared_settings(mut self, lines: &str) -> Self {
         self.namesrv_settings += lines;

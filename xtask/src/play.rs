@@ -18,7 +18,7 @@ use std::process::{Child, Command, Stdio};
 
 /// Start a single-node cluster with the playground.
 #[derive(clap::Args)]
-#[command(after_help = "Examples:\n  cargo xtask play\n  cargo xtask play -- --flush sync")]
+#[command(after_help = "Examples:\n  cargo xtask play\n  cargo xtask play -- --flush async")]
 pub(crate) struct Args {
     /// Store directory.
     #[arg(long, default_value = "./data")]

@@ -28,9 +28,9 @@ pub const MAX_IN_FLIGHT_PER_QUEUE: i64 = 100_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FlushMode {
     /// Acknowledge after the write. The message survives a process crash but not a power failure (DUR-1).
-    #[default]
     Async,
     /// Acknowledge after the flush. The message survives a power failure.
+    #[default]
     Sync,
 }
 
@@ -198,7 +198,7 @@ pub struct BrokerConfig {
     /// Log segment size in bytes. If `None`, the existing store's size or the driver's default applies. Apache:
     /// `mappedFileSizeCommitLog`.
     pub segment_size: Option<u64>,
-    /// Apache RocketMQ setting: `flushDiskType`. Default: [`FlushMode::Async`].
+    /// Apache RocketMQ setting: `flushDiskType`. Default: [`FlushMode::Sync`].
     pub flush: FlushMode,
     /// Whether the first send to an unknown topic creates it. Apache RocketMQ setting: `autoCreateTopicEnable`. Default: true.
     pub auto_create_topic: bool,
@@ -390,7 +390,7 @@ impl Default for BrokerConfig {
             store_dir: "./data".into(),
             store_plugin: String::new(),
             segment_size: None,
-            flush: FlushMode::Async,
+            flush: FlushMode::Sync,
             auto_create_topic: true,
             default_topic_queues: 8,
             permission: 6,

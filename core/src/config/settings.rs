@@ -56,7 +56,7 @@ crate::settings_with_tls! {
     "storePathRootDir" "dir" fixed store_dir = path(), "Store directory; created if it does not exist.";
     "mappedFileSizeCommitLog" "segment-size" fixed segment_size = segment() as format_optional, "Log segment size, fixed when the store is created: a multiple of 64K up to 2G. A new store uses 1G by default, or about an eighth of maxLogBytes if that is less.";
     "messageStorePlugIn" "" fixed store_plugin = class_names(), "Store plug-in of the Apache RocketMQ broker that wrote the store, such as tiered storage. Skylark loads no plug-in, and warns while this is set.";
-    "flushDiskType" "flush" fixed flush = flush() as format_flush, "Flush mode: ASYNC_FLUSH acknowledges a send after the write; SYNC_FLUSH acknowledges it after the flush, so that it survives a power failure.";
+    "flushDiskType" "flush" fixed flush = flush() as format_flush, "Flush mode: SYNC_FLUSH acknowledges a send after the flush, so that it survives a power failure; ASYNC_FLUSH acknowledges it after the write.";
     "flushIntervalCommitLog" "" live flush_interval = number(10..=60 * SECONDS), "Interval between flushes with ASYNC_FLUSH, in ms.";
     "syncFlushTimeout" "" live sync_flush_timeout = number(100..=HOURS), "Time that a send waits for its flush before it returns FLUSH_DISK_TIMEOUT, in ms.";
     "flushConsumerOffsetInterval" "" live offset_interval = number(100..=HOURS), "Interval between saves of consumer offsets, in ms.";
@@ -291,7 +291,7 @@ mod tests {
         for (key, value) in [
             ("deleteWhen", "03;15"),
             ("fileReservedTime", "48"),
-            ("flushDiskType", "SYNC_FLUSH"),
+            ("flushDiskType", "ASYNC_FLUSH"),
             ("brokerRole", "ASYNC_MASTER"),
             ("brokerIP1", "192.168.0.7"),
             ("namesrvAddr", "a:1; b:2"),
@@ -306,7 +306,7 @@ mod tests {
             assert_eq!((setting.set)(&mut config, value), Ok(()), "{key}");
         }
         assert_eq!((config.retention.delete_when, config.retention.reserved_hours), (1 << 3 | 1 << 15, 48));
-        assert_eq!((config.flush, config.segment_size), (FlushMode::Sync, Some(1 << 30)));
+        assert_eq!((config.flush, config.segment_size), (FlushMode::Async, Some(1 << 30)));
         assert_eq!(config.namesrvs, ["a:1", "b:2"]);
         assert_eq!((config.raft.id, &config.raft.members[0]), (3, &(1, "127.0.0.1:40911".into())));
         assert_eq!(config.validate(), Ok(()));

@@ -102,6 +102,8 @@ mod tests {
     #[test]
     fn raft_node_reports_sync_flush() {
         let mut config = BrokerConfig::default();
+        assert!(summary(&config).contains(", sync flush"));
+        config.flush = skylark_core::config::FlushMode::Async;
         assert!(summary(&config).contains(", async flush"));
         config.raft.enabled = true;
         assert!(summary(&config).contains(", sync flush"));

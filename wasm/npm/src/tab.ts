@@ -35,7 +35,7 @@ export interface TabClusterOptions {
   name?: string | undefined;
   /** Create a topic at its first send. Default: true. */
   autoCreateTopic?: boolean | undefined;
-  /** Default: "relaxed" in a browser, and `false` where nothing can be kept, as in Node. */
+  /** Default: "strict" in a browser, and `false` where nothing can be kept, as in Node. */
   persist?: Persist | undefined;
   /** Copies topics to and from a remote cluster whenever the network allows. Pass the same value in every tab. */
   bridge?: TabBridgeOptions | undefined;
@@ -242,7 +242,7 @@ async function startSingle(options: TabClusterOptions): Promise<TabCluster> {
   warnUnknown("startTabCluster", options, OPTION_NAMES);
   const { autoCreateTopic = true, on } = options;
   const name = text(options.name ?? "TabCluster", "name");
-  const persist = options.persist ?? (canKeep() ? "relaxed" : false);
+  const persist = options.persist ?? (canKeep() ? "strict" : false);
   const bridge = options.bridge === undefined ? undefined : await TabBridge.create(options.bridge);
   const limits = storeLimitsOf({ bridge: bridge?.options, maxLogBytes: options.maxLogBytes });
   const settings = sharedSettingsOf(bridge?.options, limits.maxLogBytes, options.keepUnread);

@@ -53,7 +53,7 @@ const MAX_LOG_BYTES = 128 << 20;
 export const savedMode = (): Mode | undefined => parseMode(sessionStorage.getItem(MODE_KEY) ?? localStorage.getItem(MODE_KEY));
 
 export function createTab(): Tab {
-  const [wanted, setWanted] = createSignal<Persist>(!CAN_PERSIST || localStorage.getItem(KEY) === "memory" ? false : "relaxed");
+  const [wanted, setWanted] = createSignal<Persist>(!CAN_PERSIST || localStorage.getItem(KEY) === "memory" ? false : "strict");
   const [state, setState] = createSignal<TabState | null>(null);
   const [news, setNews] = createSignal<ReturnType<Tab["news"]>>(null);
   const [opening, setOpening] = createSignal<number | null>(null);

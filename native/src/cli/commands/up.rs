@@ -49,7 +49,7 @@ use crate::tls::{Acceptor, Connector};
 /// Options for `skylark up`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Examples:\n  skylark up --dir ./data --flush sync\n  skylark up --peers 10.0.0.1,10.0.0.2,10.0.0.3 --insecure\n  \
+    after_help = "Examples:\n  skylark up --dir ./data\n  skylark up --peers 10.0.0.1,10.0.0.2,10.0.0.3 --insecure\n  \
     skylark up --namesrv 127.0.0.1:0 --broker 127.0.0.1:0 --json\n  \
     skylark up --bridge-name shop-17 --bridge-to tls://mq.example.org --bridge-out orders\n\n\
     Point any RocketMQ client at the NameServer address. The playground URL contains an access token,\n\

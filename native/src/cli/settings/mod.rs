@@ -324,7 +324,7 @@ mod tests {
 
     #[test]
     fn precedence_is_flag_environment_file_default() {
-        let (_dir, path) = file("flushDiskType=SYNC_FLUSH\nfileReservedTime=48\nbrokerName = b\n");
+        let (_dir, path) = file("flushDiskType=ASYNC_FLUSH\nfileReservedTime=48\nbrokerName = b\n");
         let settings = parse(&["-c", &path, "--name", "flagged"]).expect("parses");
         let environment = vec![
             ("SKYLARK_BROKER_NAME".into(), "from-env".into()),
@@ -334,7 +334,7 @@ mod tests {
         let Resolved { config, origins, warnings, .. } = settings.resolve(environment).expect("valid settings");
         assert_eq!(
             (config.name.as_str(), config.retention.reserved_hours, config.flush),
-            ("flagged", 24, FlushMode::Sync)
+            ("flagged", 24, FlushMode::Async)
         );
         let origin = |key| &origins[BrokerSchema::SETTINGS.iter().position(|setting| setting.key == key).expect(key)];
         assert_eq!(*origin("brokerName"), Origin::Flag("--name".into()));

@@ -46,7 +46,7 @@ function DemoStorage(): JSX.Element {
   const single = (): Promise<TabCluster> => tab.cluster() as Promise<TabCluster>;
 
   const setPersistent = (wanted: boolean): void => {
-    const run = async (): Promise<void> => session.keep(wanted ? "relaxed" : false);
+    const run = async (): Promise<void> => session.keep(wanted ? "strict" : false);
     if (!wanted || topics() === 0) return void run();
     const { leaveMemoryTitle, leaveMemoryConsequence, leaveMemorySubmit } = s();
     setConfirmation({

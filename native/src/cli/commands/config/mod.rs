@@ -26,7 +26,7 @@ use crate::tls::{Acceptor, Connector};
 #[derive(Debug, Args)]
 #[command(
     arg_required_else_help = true,
-    after_help = "Examples:\n  skylark config init mq --peers 10.0.0.1,10.0.0.2,10.0.0.3\n  skylark config check broker.conf\n  skylark config show --config broker.conf --flush sync"
+    after_help = "Examples:\n  skylark config init mq --peers 10.0.0.1,10.0.0.2,10.0.0.3\n  skylark config check broker.conf\n  skylark config show --config broker.conf --flush async"
 )]
 pub(crate) struct Config {
     #[command(subcommand)]
@@ -56,7 +56,7 @@ enum Command {
     )]
     Describe(Box<Describe>),
     /// Show the settings that a broker would start with, before runtime changes, and the source of each value.
-    #[command(after_help = "Example:\n  skylark config show --config broker.conf --flush sync")]
+    #[command(after_help = "Example:\n  skylark config show --config broker.conf --flush async")]
     Show(SettingsArgs<AnyBrokerSchema>),
     /// Show a NameServer's effective settings and the source of each value.
     #[command(after_help = "Example:\n  skylark config show-namesrv --config namesrv.conf")]
