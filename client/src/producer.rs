@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use skylark_client_core::{
     AdminRequest, Client, ClientError, Dedup, ErrorKind, LaneStep, Message, MessageQueue, OutgoingMessage, SendId,
-    SendOptions, SendResult, SendStatus,
+    SendOptions, SendResult,
 };
 use skylark_core::time::Now;
 use skylark_core::wire::body::QueueData;
@@ -215,22 +215,11 @@ impl Producer {
     /// [`Transaction::commit`].
     ///
     /// # Errors
-    /// As for [`Self::send`]. Also fails, and rolls back, if the message was not flushed or replicated as the broker's
-    /// configuration requires.
+    /// As for [`Self::send`]. A half message that was not flushed or replicated as configured is rolled back.
     pub async fn begin(&self, message: OutgoingMessage) -> Result<Transaction, ClientError> {
         let sent = self.send(message.half(&*self.group)).await?;
         self.handle.shared.inspect(|state| state.open_transactions.insert(sent.message_id.clone()));
-        let transaction = Transaction { producer: self.clone(), sent };
-        let status = transaction.sent.status;
-        if status != SendStatus::SendOk {
-            transaction.rollback().await?;
-            let reason = format!(
-                "rolled back the transaction: its half message was not flushed or replicated in time ({})",
-                status.name()
-            );
-            return Err(ClientError { kind: ErrorKind::Timeout, message: reason });
-        }
-        Ok(transaction)
+        Ok(Transaction { producer: self.clone(), sent })
     }
 
     /// Sets the transaction check callback of this producer group. A broker calls it for a transaction that was not

@@ -368,9 +368,9 @@ fn commands_report_and_search_a_broker_with_one_replica_left() {
     send_signal(&find(&all, "broker-a", "master")["pid"], "-KILL");
     send_signal(&find(&all, "broker-b", "slave")["pid"], "-KILL");
     wait_for("the slave's messages", TIMEOUT, || run("query t --key k").0.contains("t/broker-a/").then_some(()));
-    wait_for("a warning about the missing replica", TIMEOUT, || {
+    wait_for("an error about the missing replica", TIMEOUT, || {
         let (_, stderr) = run("produce t 3 4 --quiet --timeout 10s");
-        stderr.contains("stored 2 messages with status SLAVE_NOT_AVAILABLE").then_some(())
+        stderr.contains("but can still lose it: SLAVE_NOT_AVAILABLE").then_some(())
     });
 }
 

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use skylark::client::{
-    Client, Connector, Credentials, OutgoingMessage, Producer, SendStatus, StartFrom, TlsClient, config,
+    Client, Connector, Credentials, OutgoingMessage, Producer, StartFrom, TlsClient, config,
 };
 use tokio::runtime::Runtime;
 
@@ -163,7 +163,7 @@ impl Application {
     fn send(&mut self) {
         poll("a send to be acknowledged", || {
             let result = self.runtime.block_on(self.producer.send(OutgoingMessage::new(TOPIC, self.sent.to_string())));
-            result.inspect_err(|error| eprintln!("{error}")).ok().filter(|sent| sent.status == SendStatus::SendOk)
+            result.inspect_err(|error| eprintln!("{error}")).ok()
         });
         self.sent += 1;
     }

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use skylark::client::{Client, OutgoingMessage, SendStatus};
+use skylark::client::{Client, OutgoingMessage};
 use skylark_tests::{Cluster, Network, Server, soak, wait_for};
 
 const TOPIC: &str = "orders";
@@ -140,13 +140,12 @@ async fn send(client: &Client, sender: usize, history: &Mutex<History>, stop: &A
         let sent = producer.send(OutgoingMessage::new(TOPIC, body.clone())).await;
         let mut history = history.lock().expect("lock the history");
         match sent {
-            Ok(sent) if sent.status == SendStatus::SendOk => {
+            Ok(sent) => {
                 let position = (sent.queue.id, sent.offset.expect("the receipt has an offset") as i64);
                 let before = history.acked.entry(sent.queue.broker.to_string()).or_default().insert(position, body);
                 assert_eq!(before, None, "two messages at {position:?}");
                 history.times.push(Instant::now());
             }
-            Ok(sent) => history.failed.push(format!("{:?}", sent.status)),
             Err(error) => history.failed.push(error.to_string()),
         }
     }

@@ -349,16 +349,7 @@ impl Cluster {
             is_any_queue: false,
             body: body.as_bytes(),
         };
-        self.store(&queue.broker, &Request::Send(send)).await
-    }
-
-    /// Sends a request that stores a message. A slow flush or slave is no error, because the master has the message.
-    pub(super) async fn store(&self, broker: &Broker, request: &Request<'_>) -> Result<()> {
-        const STORED: [Code; 3] = [Code::FLUSH_DISK_TIMEOUT, Code::FLUSH_SLAVE_TIMEOUT, Code::SLAVE_NOT_AVAILABLE];
-        match self.change(broker, request).await {
-            Err(CommandError::Refused(code, _)) if STORED.contains(&code) => Ok(()),
-            result => result,
-        }
+        self.change(&queue.broker, &Request::Send(send)).await
     }
 
     /// Calls `visit` for each selected dead letter, oldest first, until it returns `false`.

@@ -127,7 +127,7 @@ impl Cluster {
                     max_reconsume_times: Some(i32::MAX),
                     failure: None,
                 };
-                self.store(broker, &request).await?;
+                self.change(broker, &request).await?;
                 format!("{RETRY_PREFIX}{group}")
             };
             *progress.resent.borrow_mut().entry(topic).or_default() += 1;

@@ -45,7 +45,7 @@ impl Cluster {
             is_any_queue: false,
             body: record.body,
         };
-        self.store(&message.queue.broker, &Request::Send(send)).await?;
+        self.change(&message.queue.broker, &Request::Send(send)).await?;
         Ok(Some(topic.into()))
     }
 }

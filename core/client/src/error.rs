@@ -34,7 +34,8 @@ pub enum ErrorKind {
     Connect,
     /// No response arrived in time. A send may or may not have been stored.
     Timeout,
-    /// The server refused the request with this response code.
+    /// The server refused the request with this response code. After `FLUSH_DISK_TIMEOUT`, `FLUSH_SLAVE_TIMEOUT` or
+    /// `SLAVE_NOT_AVAILABLE`, the broker has the message of a send, but can still lose it.
     Refused(Code),
     /// A message exceeds the size limit.
     TooLarge,
@@ -115,7 +116,7 @@ impl ClientError {
             | ErrorKind::Overloaded
             | ErrorKind::Stalled
             | ErrorKind::Token => true,
-            ErrorKind::Refused(code) => is_retryable_code(code),
+            ErrorKind::Refused(code) => is_retryable_code(code) || is_unconfirmed_code(code),
             ErrorKind::TooLarge
             | ErrorKind::BatchTooLarge
             | ErrorKind::Usage
@@ -129,6 +130,11 @@ impl ClientError {
 /// same set.
 pub(super) fn is_retryable_code(code: Code) -> bool {
     matches!(code.0, 1 | 2 | 14 | 16 | 17 | 204 | 205 | 1500)
+}
+
+/// Returns `true` for the response codes which say that a message is stored, but not flushed or replicated as configured.
+pub(super) fn is_unconfirmed_code(code: Code) -> bool {
+    matches!(code, Code::FLUSH_DISK_TIMEOUT | Code::FLUSH_SLAVE_TIMEOUT | Code::SLAVE_NOT_AVAILABLE)
 }
 
 impl fmt::Display for ClientError {

@@ -149,7 +149,8 @@ impl OutgoingMessage {
     }
 }
 
-/// The durability status of a message that the broker stored.
+/// RocketMQ's durability status of a stored message. A [`SendResult`] always has [`Self::SendOk`], because a send with
+/// another status fails with that response code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendStatus {
     /// The message was stored with the durability that the broker is configured for.
@@ -177,7 +178,7 @@ impl SendStatus {
 /// The result of a successful send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SendResult {
-    /// The durability status.
+    /// Always [`SendStatus::SendOk`].
     pub status: SendStatus,
     /// The message ID that this client generated (`UNIQ_KEY`).
     pub message_id: String,

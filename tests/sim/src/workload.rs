@@ -5,7 +5,7 @@
 
 use skylark_client_core::{
     ConsumerId, ErrorKind, Event as ClientEvent, Handling, Message, MessageQueue, OutgoingMessage, RetryPolicy,
-    SendOptions, SendStatus, Source, StartFrom, SubscribeOptions,
+    SendOptions, Source, StartFrom, SubscribeOptions,
 };
 use skylark_core::ids::{Call, ConnId};
 use skylark_core::wire::codes::Code;
@@ -332,7 +332,7 @@ impl World {
                     Ok(results) => {
                         for (number, result) in numbers.into_iter().zip(results) {
                             let queue_pos = result.offset.map(|offset| Self::queue_position(&result.queue, offset));
-                            if let (SendStatus::SendOk, Some(queue_pos)) = (result.status, queue_pos) {
+                            if let Some(queue_pos) = queue_pos {
                                 self.stats.acked += 1;
                                 self.nodes[node].messages += 1;
                                 let position =
@@ -347,8 +347,6 @@ impl World {
                                 let check = self.oracle.on_ack_received(self.time, node, number, reported);
                                 self.record_check(check);
                             } else {
-                                self.stats.failed += u64::from(result.status != SendStatus::SendOk);
-                                self.coverage.hit_if(result.status == SendStatus::FlushDiskTimeout, "flush timed out");
                                 self.oracle.on_send_unknown(number);
                             }
                         }
@@ -358,7 +356,11 @@ impl World {
                         // A broker creates a topic only when it receives the first send for it. Until then, a send to a
                         // specific queue on that broker may fail with no route, even in a run without faults.
                         let has_no_route = matches!(error.kind, ErrorKind::NoBroker | ErrorKind::NoRoute);
-                        if fault_free && !refused && !has_no_route {
+                        let is_flush_late = error.kind == ErrorKind::Refused(Code::FLUSH_DISK_TIMEOUT);
+                        self.coverage.hit_if(is_flush_late, "flush timed out");
+                        // A `SYNC_MASTER` fails sends until its slave has connected.
+                        let awaits_slave = error.kind == ErrorKind::Refused(Code::SLAVE_NOT_AVAILABLE);
+                        if fault_free && !refused && !has_no_route && !awaits_slave {
                             self.record_violation("DEL-2", format!("a send failed in a fault-free run: {error}"));
                         }
                         self.stats.failed += numbers.len() as u64;

@@ -27,11 +27,9 @@ import { CLOSE_TIMEOUT_MS, closeTimeout, Deadline, releaseHandler } from "./shut
 import type { TokenSource } from "./token.js";
 import type { AdminRequest, Driver, DriverOptions, Host } from "./wasm/client.js";
 import type {
-  Admin, Client, ClientEvent, ClientState, CloseOptions, Consumer, Delivery, LiteGroupConsumer, Message, Producer, ProducerOptions, QueueRef, SendResult, SendStatus,
+  Admin, Client, ClientEvent, ClientState, CloseOptions, Consumer, Delivery, LiteGroupConsumer, Message, Producer, ProducerOptions, QueueRef, SendResult,
 } from "./types.js";
 
-/** The results of successful sends, in the order in which the module numbers them. */
-const STATUS: readonly SendStatus[] = ["SEND_OK", "FLUSH_DISK_TIMEOUT", "FLUSH_SLAVE_TIMEOUT", "SLAVE_NOT_AVAILABLE"];
 /** The consumer numbers of messages that are no consumer's: found by a query, answers to requests, transactions whose end a broker asks for. */
 const [QUERY, REPLIES, CHECKS, KEYS] = [0xffffffff, 0xfffffffe, 0xfffffffd, 0xfffffffc];
 /** The call number under which the module reports the result of `refreshToken`. */
@@ -392,7 +390,7 @@ export class WasmClient implements Client {
       },
       sent: (texts, numbers) => {
         const parcel = new Parcel(texts, numbers);
-        const read = (): SendResult => new Sent(parcel, STATUS[parcel.number()] as SendStatus, queueOf(parcel.number()));
+        const read = (): SendResult => new Sent(parcel, queueOf(parcel.number()));
         while (!parcel.isEmpty) {
           const send = this.#sends.take(parcel.number());
           const results = parcel.each(read);

@@ -320,8 +320,8 @@ export class Sent implements SendResult {
   declare readonly contentDiffers?: boolean;
 
   /** Reads the fields from a parcel. */
-  constructor(parcel: Parcel, status: SendStatus, queue: QueueRef) {
-    this.status = status;
+  constructor(parcel: Parcel, queue: QueueRef) {
+    this.status = "SEND_OK";
     const offset = parcel.number();
     this.messageId = parcel.text();
     this.offsetMessageId = parcel.text();

@@ -264,11 +264,7 @@ export class OutboxLanes {
     const doubt = (): unknown => this.#doubts.set(id, { pin, from: index, to: index + 1, since: Date.now() });
     const messageId = messageIdOf(session.outboxId, id, attempt.record);
     try {
-      const result = await this.#transport.append(attempt, queue, laneName(session.outboxId), index, messageId);
-      if (result.status === "SEND_OK") return result;
-      this.#close(session);
-      doubt();
-      return result;
+      return await this.#transport.append(attempt, queue, laneName(session.outboxId), index, messageId);
     } catch (error) {
       this.#close(session);
       if (error instanceof RefusedError && error.codeName === "LANE_CONFLICT") {

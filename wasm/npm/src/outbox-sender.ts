@@ -212,16 +212,17 @@ export class OutboxSender {
           this.#interrupted.add(message);
           return;
         }
+        const broker = unconfirmingBroker(outcome);
+        if (broker !== undefined) {
+          this.#host.onUnsent(outcome);
+          if (!this.#resolveIfInDoubt(message, record)) this.#resendLater(message, broker);
+          return;
+        }
         // The message is still valid when its user is signed out.
         if (outcome.retryable || outcome.codeName === "TOKEN") return this.#retryLater(message, outcome);
-      } else if (outcome.status === "SEND_OK") {
+      } else {
         this.#window = Math.min(this.#window + 1, MAX_IN_FLIGHT);
         this.#resendAll(outcome.queue.broker);
-      } else {
-        if (this.#isStopped) return;
-        this.#host.onUnsent(unconfirmedError(outcome));
-        if (!this.#resolveIfInDoubt(message, record)) this.#resendLater(message, outcome.queue.broker);
-        return;
       }
       this.#settled.add(id);
       this.#host.onSettled(record, outcome);
@@ -384,15 +385,7 @@ export class OutboxSender {
   }
 }
 
-function unconfirmedError({ status, queue: { broker } }: SendResult): SkylarkError {
-  const [code, cause] = UNCONFIRMED_STATUSES[status as keyof typeof UNCONFIRMED_STATUSES];
-  const reason = `broker '${broker}' returned ${status} and can still lose the message, which stays in the outbox`;
-  return new SkylarkError(`${reason}; check the broker's ${cause}`, code, status, true);
+/** Returns the broker's name if the error says that the broker has stored the message, but can still lose it. */
+function unconfirmingBroker({ message }: SkylarkError): string | undefined {
+  return /^broker '(.*?)' stored .* but can still lose it/.exec(message)?.[1];
 }
-
-/** The response code of each status, and what an operator should check. */
-const UNCONFIRMED_STATUSES = {
-  FLUSH_DISK_TIMEOUT: [10, "disk"],
-  SLAVE_NOT_AVAILABLE: [11, "replicas"],
-  FLUSH_SLAVE_TIMEOUT: [12, "replicas"],
-} as const;

@@ -26,10 +26,6 @@ export async function transact<T>(
       if (isAlreadyResolved(error)) client.transactions.delete(id);
     }
   };
-  if (sent.status !== "SEND_OK") {
-    await rollBack();
-    throw new SkylarkError(`transaction rolled back: the half message was not flushed or replicated in time (${sent.status}); retry`, -1, sent.status, true);
-  }
   client.transactions.set(id, undefined);
   let result: T;
   try {

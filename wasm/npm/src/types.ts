@@ -279,12 +279,12 @@ export interface OutgoingMessage {
   delayLevel?: number | undefined;
 }
 
-/** How safely a message was stored. */
+/** RocketMQ's statuses of a stored message. With any status but "SEND_OK", a send rejects with that `codeName`. */
 export type SendStatus = "SEND_OK" | "FLUSH_DISK_TIMEOUT" | "FLUSH_SLAVE_TIMEOUT" | "SLAVE_NOT_AVAILABLE";
 
 /** Where a message was stored. */
 export interface SendResult {
-  /** "SEND_OK", or stored, but a flush or a copy did not come in time. */
+  /** Always "SEND_OK". */
   readonly status: SendStatus;
   /** The id that the client gave the message, 32 hexadecimal digits. */
   readonly messageId: string;

@@ -9,6 +9,9 @@ const { setImmediate } = globalThis;
 
 const RETRYABLE = ["TOPIC_NOT_EXIST", "NO_PERMISSION", "SERVICE_NOT_AVAILABLE", "SYSTEM_ERROR"];
 export const refusal = (/** @type {string} */ name) => new RefusedError(name, 1, name, RETRYABLE.includes(name));
+/** Returns the client's error for a message that was stored, but not flushed or replicated. */
+export const unconfirmed = (/** @type {string} */ name, /** @type {string} */ broker) =>
+  new RefusedError(`broker '${broker}' stored a message for topic 'T', but can still lose it: ${name}`, 1, name, true);
 export const disconnected = () => new ConnectionError("the connection closed", 10001, "CONNECT_BROKER", true);
 export const sleep = (/** @type {number} */ ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
@@ -114,6 +117,7 @@ export class Cluster {
         const queue = await select(attempt);
         return this.#serve("send", attempt, queue.broker, ({ status }) => {
           this.stored.push(attempt.record.name);
+          if (status !== "SEND_OK") throw unconfirmed(status, queue.broker);
           return { status, queue };
         });
       },
@@ -133,6 +137,7 @@ export class Cluster {
           if (broker.holder !== client || broker.end !== index) throw refusal("LANE_CONFLICT");
           const queueOffset = this.stored.push(attempt.record.name) - 1;
           broker.entries.push({ index: broker.end++, key, queueId: 0, queueOffset, msgId: `id ${queueOffset}` });
+          if (broker.status !== "SEND_OK") throw unconfirmed(broker.status, queue.broker);
           return { status: broker.status, messageId: key, queue, offset: BigInt(queueOffset) };
         }),
     };

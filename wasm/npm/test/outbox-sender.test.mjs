@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { createOutbox, refusal } from "./outbox-fixture.mjs";
+import { createOutbox, refusal, unconfirmed } from "./outbox-fixture.mjs";
 import { TimeoutError, UsageError } from "./package.mjs";
 
 /**
@@ -26,7 +26,8 @@ function startSender(t, messages, submit) {
   return { ...outbox, ...outbox.startSender(transport), attempts };
 }
 
-const result = (/** @type {string} */ status, broker = "a") => ({ status, queue: { broker } });
+const result = (/** @type {string} */ status, broker = "a") =>
+  status === "SEND_OK" ? { status, queue: { broker } } : Promise.reject(unconfirmed(status, broker));
 
 for (const degraded of ["FLUSH_DISK_TIMEOUT", "FLUSH_SLAVE_TIMEOUT", "SLAVE_NOT_AVAILABLE"]) {
   test(`${degraded} keeps messages in the outbox and in order, with few duplicates`, async (t) => {

@@ -156,10 +156,10 @@ impl JsHost {
     }
 
     fn write_send_result(&self, writer: &mut FieldWriter, result: &SendResult) {
-        let SendResult { status, message_id, offset_message_id, queue, offset } = result;
+        let SendResult { message_id, offset_message_id, queue, offset, .. } = result;
         let offset = offset.map_or(-1.0, |offset| offset as f64);
         let queue = self.queue_id(ConsumerId::KEYS, queue);
-        writer.numbers.extend_from_slice(&[f64::from(*status as u8), queue, offset]);
+        writer.numbers.extend_from_slice(&[queue, offset]);
         writer.text(message_id);
         writer.text(offset_message_id);
     }

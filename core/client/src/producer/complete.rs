@@ -3,6 +3,7 @@
 use core::mem;
 
 use skylark_core::prelude::*;
+use skylark_core::record::sys_flag;
 use skylark_core::time::Now;
 use skylark_core::wire::body::placement::KEYS_MOVING_REMARK;
 use skylark_core::wire::codes::Code;
@@ -12,12 +13,12 @@ use skylark_core::wire::response::Response;
 use super::select_queue::FaultyBrokers;
 use super::send_result::parse_send_results;
 use super::{BACKOFF_MS, PendingSend, SendOrigin};
-use crate::error::{ClientError, ErrorKind, is_retryable_code};
+use crate::error::{ClientError, ErrorKind, is_retryable_code, is_unconfirmed_code};
 use crate::message::{SendResult, SendStatus};
 use crate::request_reply::is_requester_gone;
 use crate::timers::Timer;
 use crate::trace::SendTrace;
-use crate::{Client, Event, SendId, refused};
+use crate::{AdminRequest, Client, Event, SendId, refused};
 
 /// Maximum time for which a send waits for the broker that may have its message, in ms.
 const MAX_PIN_MS: u64 = 30_000;
@@ -41,11 +42,9 @@ impl Client {
         {
             return self.on_lane_response(now, id, &queue, response);
         }
-        let status = match response.code {
-            Code::SUCCESS => SendStatus::SendOk,
-            Code::FLUSH_DISK_TIMEOUT => SendStatus::FlushDiskTimeout,
-            Code::FLUSH_SLAVE_TIMEOUT => SendStatus::FlushSlaveTimeout,
-            Code::SLAVE_NOT_AVAILABLE => SendStatus::SlaveNotAvailable,
+        match response.code {
+            Code::SUCCESS => {}
+            code if is_unconfirmed_code(code) => return self.fail_unconfirmed_send(now, id, response),
             Code::QUERY_NOT_FOUND if !send.after.is_empty() => {
                 // The former broker of a moved key lacks the message, so the new one may store it.
                 send.pinned_until.take_if(|_| send.keys.first() == Some(&send.after));
@@ -75,7 +74,7 @@ impl Client {
                 }
                 return;
             }
-        };
+        }
         let dedup = (send.dedup_hash.is_some() || send.is_chained()).then(|| response.field("dedup")).flatten();
         if let Some(queue) = &send.queue {
             if send.is_chained() {
@@ -99,11 +98,39 @@ impl Client {
             keys = Vec::from([first.transaction_id.into()]);
         }
         let result =
-            parse_send_results(&send.topic, send.queue.as_ref(), keys, status, response).map(|(results, handle)| {
+            parse_send_results(&send.topic, send.queue.as_ref(), keys, response).map(|(results, handle)| {
                 send.recall_handle = handle;
                 results
             });
         self.finish_send(now, id, result);
+    }
+
+    /// Fails a send that the broker has stored, but has not flushed or replicated as configured (DUR-3). The client does not
+    /// retry it, because each attempt would store another copy.
+    fn fail_unconfirmed_send(&mut self, now: Now, id: SendId, response: &Response<'_>) {
+        let Some(send) = self.producers.sends.get_mut(&id) else { return };
+        let broker = send.queue.as_ref().map(|queue| queue.broker.clone()).unwrap_or_default();
+        // The npm package's outbox reads the broker's name from this text.
+        let reason = format!("broker '{broker}' stored a message for topic '{}', but can still lose it", send.topic);
+        let remedy = "check the broker's disk and slaves; sending it again may store a duplicate";
+        let error = refused(&reason, response.code, remedy);
+        let is_half = send.sys_flag & sys_flag::TRANSACTION_PREPARED != 0;
+        let rollback = response.send_receipt().ok().filter(|_| is_half).map(|half| AdminRequest::EndTransaction {
+            group: send.group.to_string(),
+            broker: broker.to_string(),
+            offset: half.queue_offset as u64,
+            offset_message_id: half.msg_id.to_string(),
+            message_id: send.keys.pop().unwrap_or_default(),
+            commit: Some(false),
+            checked: false,
+        });
+        self.producers.faulty.record_failure(now.mono, &broker);
+        self.producers.overtake(&mut self.timers, id);
+        self.finish_send(now, id, Err(error));
+        // If this request fails, a transaction check resolves the half message.
+        if let Some(Ok(call)) = rollback.map(|request| self.admin(now, request)) {
+            self.cancel_admin(call);
+        }
     }
 
     /// Handles a retryable failure of a send attempt. `maybe_stored` is `false` only if the message was certainly not
@@ -233,9 +260,7 @@ impl Client {
             SendOrigin::SendBack(assign, offset) => {
                 // The nacked message was copied to the retry topic. If the copy's flush or replication timed out, the
                 // copy can still be lost, so do not ack the original.
-                let is_durable =
-                    |copy: &SendResult| matches!(copy.status, SendStatus::SendOk | SendStatus::SlaveNotAvailable);
-                let stored = result.as_ref().is_ok_and(|sent| sent.iter().all(is_durable));
+                let stored = result.err().is_none_or(|error| error.kind == ErrorKind::Refused(Code::SLAVE_NOT_AVAILABLE));
                 self.on_retry_copy_sent(now, assign, offset, stored);
             }
         }

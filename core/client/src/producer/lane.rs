@@ -90,7 +90,7 @@ impl Client {
             return self.events.push_back(Event::Lane { id, body: response.body.to_vec() });
         }
         // The lane stays closed until the broker recovers, so other brokers should get the messages meanwhile.
-        if matches!(response.code, Code::FLUSH_DISK_TIMEOUT | Code::FLUSH_SLAVE_TIMEOUT | Code::SLAVE_NOT_AVAILABLE) {
+        if crate::error::is_unconfirmed_code(response.code) {
             self.producers.faulty.record_failure(now.mono, &queue.broker);
         }
         let reason = format!("broker '{}' refused the outbox's lane for topic '{}'", queue.broker, queue.topic);

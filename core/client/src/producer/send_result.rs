@@ -14,7 +14,6 @@ pub(crate) fn parse_send_results(
     topic: &Arc<str>,
     queue: Option<&MessageQueue>,
     keys: Vec<String>,
-    status: SendStatus,
     response: &Response<'_>,
 ) -> Result<(Vec<SendResult>, String), ClientError> {
     let malformed = |detail: &str| {
@@ -28,7 +27,7 @@ pub(crate) fn parse_send_results(
     let first_offset = u64::try_from(sent.queue_offset).map_err(|_| malformed("negative queue offset"))?;
     let mut ids = sent.msg_id.split(',');
     let results = (0_u64..).zip(keys).map(|(i, key)| SendResult {
-        status,
+        status: SendStatus::SendOk,
         message_id: key,
         offset_message_id: ids.next().unwrap_or_default().to_string(),
         queue: queue.clone(),

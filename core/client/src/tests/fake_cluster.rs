@@ -279,7 +279,7 @@ impl Cluster {
 
     pub(super) fn handle_send(&mut self, address: &str, send: &SendMessage<'_>) -> Reply<Vec<u8>> {
         let forced = self.refusals.get_mut(address).and_then(VecDeque::pop_front);
-        if let Some(code) = forced.filter(|code| *code != Code::FLUSH_SLAVE_TIMEOUT) {
+        if let Some(code) = forced.filter(|code| !crate::error::is_unconfirmed_code(*code)) {
             return Self::refuse(code, "injected");
         }
         if self.dedups && send.after.is_some_and(|key| !key.is_empty() && send.properties.contains(key)) {

@@ -149,6 +149,21 @@ fn dedup_key_selects_the_same_broker_in_every_client() {
 }
 
 #[test]
+fn send_that_is_not_flushed_or_replicated_fails_without_a_retry() {
+    // This test covers guarantee DUR-3.
+    for code in [Code::FLUSH_DISK_TIMEOUT, Code::FLUSH_SLAVE_TIMEOUT, Code::SLAVE_NOT_AVAILABLE] {
+        let mut world = World::new(&["a"]).topic("T", 1);
+        world.cluster.refusals.insert(world.address("a"), [code].into());
+        let id = send(&mut world, "T", "x");
+        let error = world.sent(id).unwrap_err();
+        assert_eq!((error.kind, error.retryable()), (ErrorKind::Refused(code), true));
+        // The npm package's outbox depends on this text.
+        assert!(error.message.starts_with("broker 'a' stored a message for topic 'T', but can still lose it"));
+        assert_eq!(world.count("send T/0"), 1);
+    }
+}
+
+#[test]
 fn non_retryable_refusal_fails_immediately() {
     let mut world = World::new(&["a", "b"]).topic("T", 1);
     for broker in ["a", "b"] {

@@ -1,13 +1,11 @@
 //! `skylark produce`: sends the messages given as arguments, or one message per line of standard input.
 
-use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use futures::StreamExt;
 use futures::stream::FuturesOrdered;
-use skylark_client::{OutgoingMessage, Producer, SendOptions, SendResult, SendStatus};
-use skylark_core::ordered::OrdMap;
+use skylark_client::{OutgoingMessage, Producer, SendOptions, SendResult};
 use skylark_core::time::Unix;
 use tokio::io::BufReader;
 
@@ -78,9 +76,6 @@ pub struct Produce {
     /// Print each result as one line of JSON.
     #[arg(long, conflicts_with = "quiet")]
     json: bool,
-    /// The number of messages that were stored with a status other than `SEND_OK`, by status.
-    #[arg(skip)]
-    unconfirmed: RefCell<OrdMap<&'static str, u64>>,
 }
 
 fn parse_property(text: &str) -> Result<(String, String), String> {
@@ -108,9 +103,6 @@ impl Produce {
     }
 
     fn print_result(&self, result: &SendResult) {
-        if result.status != SendStatus::SendOk {
-            *self.unconfirmed.borrow_mut().entry(result.status.name()).or_default() += 1;
-        }
         if self.json {
             crate::terminal::print_line(&escape::json(&serde_json::json!({
                 "status": result.status.name(),
@@ -164,12 +156,6 @@ impl Produce {
         let redundant = sent == 1 || (sent == 0 && result.is_err());
         if self.quiet || !redundant {
             eprint_line!("{} sent in {seconds:.2} s", pluralize(sent, "message"));
-        }
-        for (status, count) in self.unconfirmed.take() {
-            eprint_line!(
-                "warning: the broker stored {} with status {status}, without the configured flush or replication; see `skylark status`",
-                pluralize(count, "message")
-            );
         }
         result
     }

@@ -6,7 +6,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use skylark_client_core::{Event, OutgoingMessage, SendOptions, SendStatus, StartFrom, SubscribeOptions};
+use skylark_client_core::{Event, OutgoingMessage, SendOptions, StartFrom, SubscribeOptions};
 use skylark_core::ids::{Call, ConnAddrs, ConnId};
 use skylark_core::record::batch::{self, BatchEntry};
 use skylark_core::record::{MAX_PROPERTIES, properties, sys_flag};
@@ -201,7 +201,7 @@ impl World {
         match event {
             Event::Sent { id, result, .. } => {
                 let Some(number) = self.edges.sends.remove(&(node, incarnation, id)) else { return };
-                if result.is_ok_and(|results| results.iter().all(|result| result.status == SendStatus::SendOk)) {
+                if result.is_ok() {
                     self.stats.acked += 1;
                     self.nodes[node].messages += 1;
                     self.edges.acked.insert(number);

@@ -212,7 +212,7 @@ async fn send(run: Arc<Run>, producer: Producer) {
         let now = Instant::now();
         let measured = (due >= run.measure_from).then(|| (now - due, now - run.measure_from));
         match result {
-            Ok(sent) => run.report().record_send(sent.status, measured),
+            Ok(_) => run.report().record_send(measured),
             Err(error) => {
                 run.report().record_error("send", &error, is_permanent(&error));
                 // An error can be immediate, and must not turn this loop into a busy loop.

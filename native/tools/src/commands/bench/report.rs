@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
 use serde_json::{Map, Value, json};
-use skylark_client::{ClientError, ErrorKind, SendStatus};
+use skylark_client::{ClientError, ErrorKind};
 use skylark_core::ordered::OrdMap;
 
 use super::Bench;
@@ -111,16 +111,10 @@ impl Series {
 
 impl Report {
     /// Records a stored message. `measured` is its latency and the time since the warm-up, or `None` during the warm-up.
-    pub(super) fn record_send(&mut self, status: SendStatus, measured: Option<(Duration, Duration)>) {
+    pub(super) fn record_send(&mut self, measured: Option<(Duration, Duration)>) {
         self.failing = None;
         self.stored += u64::from(measured.is_some());
-        if status != SendStatus::SendOk {
-            self.count_error(
-                "send",
-                status.name().into(),
-                "the message was stored, but not flushed or replicated in time",
-            );
-        } else if let Some((latency, elapsed)) = measured {
+        if let Some((latency, elapsed)) = measured {
             self.sent.record(latency, elapsed);
         }
     }
@@ -137,7 +131,7 @@ impl Report {
             ErrorKind::Refused(code) => code.name().to_string(),
             kind => format!("{kind:?}"),
         };
-        self.count_error(operation, kind, &error.message);
+        self.errors.entry((operation, kind)).or_insert_with(|| (0, error.message.clone())).0 += 1;
         if is_permanent {
             self.permanent_error.get_or_insert_with(|| error.to_string());
         }
@@ -145,10 +139,6 @@ impl Report {
             let now = Instant::now();
             self.failing.get_or_insert((now, now)).1 = now;
         }
-    }
-
-    fn count_error(&mut self, operation: &'static str, kind: String, message: &str) {
-        self.errors.entry((operation, kind)).or_insert_with(|| (0, message.to_owned())).0 += 1;
     }
 
     fn error_count(&self) -> u64 {
