@@ -120,8 +120,10 @@ impl<S: Store, A> Log<S, A> {
             self.flush.flush_due = Some(now.plus_ms(config.flush_interval));
         }
         let due = self.flush.flush_due.is_some_and(|at| at <= now);
-        let is_awaited =
-            self.acks.is_awaited(Watermark::Flushed) || self.flush.flush_target > self.commit_log.flushed();
+        // With sync flush, consumers also wait for the flush of a record that no ack waits for, such as a retry.
+        let is_awaited = self.visibility.contains(Watermark::Flushed)
+            || self.acks.is_awaited(Watermark::Flushed)
+            || self.flush.flush_target > self.commit_log.flushed();
         let wanted = self.stopping || self.retention.wants_checkpoint() || is_awaited;
         if self.failed || !(due || wanted) {
             return None;

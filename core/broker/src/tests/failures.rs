@@ -10,7 +10,7 @@ use skylark_store::{Capacity, ReadResult};
 
 #[test]
 fn shutdown_refuses_sends_and_completes_under_load() {
-    let mut world = World::plain();
+    let mut world = World::async_flush();
     world.hold = |request| matches!(request, StoreRequest::Flush);
     world.send_ok("T", "a", b"1");
     world.broker.handle_stop(world.now);
@@ -57,7 +57,7 @@ fn shutdown_waits_for_table_saves() {
 #[test]
 fn pending_write_is_refused_after_failed_flush() {
     // This test covers guarantee DUR-5.
-    let mut world = World::plain();
+    let mut world = World::async_flush();
     world.hold = |request| matches!(request, StoreRequest::Write { .. } | StoreRequest::Flush);
     assert_eq!(world.send("T", "a", b"1"), None);
     world.release();
@@ -318,7 +318,8 @@ impl Store for LimitedStore {
 
 fn broker_on(store: LimitedStore, segment: u64) -> Broker<LimitedStore> {
     let now = testing::START;
-    Broker::new(BrokerConfig::default(), store, RecoveredStore::empty(segment, false), SavedTables::default(), 7, now)
+    let config = BrokerConfig { flush: FlushMode::Async, ..BrokerConfig::default() };
+    Broker::new(config, store, RecoveredStore::empty(segment, false), SavedTables::default(), 7, now)
 }
 
 fn try_send(broker: &mut Broker<LimitedStore>, body: &[u8]) -> Admission {

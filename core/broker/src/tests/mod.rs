@@ -68,8 +68,13 @@ impl World {
         Self::new(BrokerConfig::default())
     }
 
+    fn async_flush() -> Self {
+        Self::new(BrokerConfig { flush: FlushMode::Async, ..BrokerConfig::default() })
+    }
+
+    /// Returns a default broker whose flushes wait for `release`.
     fn sync_flush() -> Self {
-        let mut world = Self::new(BrokerConfig { flush: FlushMode::Sync, ..BrokerConfig::default() });
+        let mut world = Self::plain();
         world.hold = |request| matches!(request, StoreRequest::Flush);
         world
     }

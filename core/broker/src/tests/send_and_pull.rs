@@ -350,7 +350,7 @@ fn shutdown_flushes_log_and_saves_tables() {
 
 #[test]
 fn checkpoint_is_written_under_continuous_load() {
-    let mut world = World::plain();
+    let mut world = World::async_flush();
     world.hold = |request| matches!(request, StoreRequest::Flush);
     let mut digests = OrdMap::new();
     for _ in 0..130 {
@@ -407,7 +407,7 @@ fn failed_table_save_is_retried_after_backoff() {
 
 #[test]
 fn slow_flush_does_not_schedule_another_flush() {
-    let mut world = World::plain();
+    let mut world = World::async_flush();
     world.hold = |request| matches!(request, StoreRequest::Flush);
     world.send_ok("T", "a", b"1");
     world.advance(500);

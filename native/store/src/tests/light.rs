@@ -28,7 +28,8 @@ struct Broker {
 impl Broker {
     fn open(dir: &Path) -> Self {
         let OpenedStore { log, backend, recovered } = open_with(dir, SIZE);
-        let (config, now, rebuilt) = (BrokerConfig::default(), Now::default(), recovered.report.rebuilt);
+        let config = BrokerConfig { flush: skylark_core::config::FlushMode::Async, ..BrokerConfig::default() };
+        let (now, rebuilt) = (Now::default(), recovered.report.rebuilt);
         Self { log: Log::new(&config, log, recovered, now), backend, config, now, rebuilt }
     }
 

@@ -14,7 +14,6 @@ use super::sync_tables::log_range;
 use crate::deferred::progress::DeliveryProgress;
 use crate::log::{AppendError, ReplicaAppendError};
 use crate::{Broker, HandlerResult};
-use skylark_core::config::FlushMode;
 use skylark_core::ids::{Call, ConnId, LinkId, LogPos, RequestId};
 use skylark_core::machine::{Admission, LinkState};
 use skylark_core::output::{Output, Resync, ServerEvent};
@@ -398,8 +397,6 @@ impl<S: Store> Broker<S> {
             }
             match self.log.append_replicated(&self.config, &stream.buffer) {
                 Ok(new_end) if new_end == end => return true,
-                // Producers on the master may be waiting for this flush.
-                Ok(new_end) if self.config.flush == FlushMode::Sync => self.log.request_flush(new_end),
                 Ok(_) => {}
                 Err(_) if self.log.end() > end => {}
                 Err(ReplicaAppendError::Append(AppendError::TooLong(_)) | ReplicaAppendError::Diverged) => {

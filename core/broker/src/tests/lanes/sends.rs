@@ -215,7 +215,7 @@ fn a_read_of_large_records_returns_few_entries() {
 
 #[test]
 fn open_waits_for_the_write_with_async_flush() {
-    let mut world = World::plain();
+    let mut world = World::async_flush();
     world.open_lane("a");
     world.hold = |request| matches!(request, StoreRequest::Write { .. } | StoreRequest::Flush);
     assert_eq!(world.send_entry(FIRST, "a", 0, "p0"), None);
