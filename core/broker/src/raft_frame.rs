@@ -101,6 +101,8 @@ pub enum RaftPayload<'a> {
         received: u64,
         /// Whether the sender could serve clients if it became the leader.
         can_serve: bool,
+        /// Whether the sender's disk is too full to replicate, which excludes `can_serve`. Earlier releases never set it.
+        is_out_of_space: bool,
         /// Whether the sender is running Raft with a complete log, so that it can help to form a quorum.
         is_current: bool,
         /// The end of the sender's committed log. Earlier releases omit it, and it is then 0.
@@ -269,8 +271,9 @@ impl<'a> RaftEnvelope<'a> {
                     out.push(4);
                     put_u64s(out, &[*sent]);
                 }
-                RaftPayload::Pong { received, can_serve, is_current, committed } => {
-                    out.extend_from_slice(&[5, (*can_serve).into(), (*is_current).into()]);
+                RaftPayload::Pong { received, can_serve, is_out_of_space, is_current, committed } => {
+                    let fitness = if *is_out_of_space { 2 } else { (*can_serve).into() };
+                    out.extend_from_slice(&[5, fitness, (*is_current).into()]);
                     put_u64s(out, &[*received, committed.0]);
                 }
                 RaftPayload::Fragment { offset, is_last, bytes } => {
@@ -332,6 +335,7 @@ impl<'a> RaftEnvelope<'a> {
             3 => RaftPayload::LogData { at: LogPos(r.u64()?), log: r.0 },
             4 => RaftPayload::Ping(r.u64()?),
             5 => RaftPayload::Pong {
+                is_out_of_space: r.0.first() == Some(&2),
                 can_serve: r.byte()? == 1,
                 is_current: r.byte()? == 1,
                 received: r.u64()?,
@@ -525,7 +529,13 @@ mod tests {
             RaftPayload::FetchLog(LogPos(1 << 40)),
             RaftPayload::LogData { at: LogPos(5), log: b"log" },
             RaftPayload::Ping(1 << 33),
-            RaftPayload::Pong { received: 7, can_serve: true, is_current: false, committed: LogPos(9) },
+            RaftPayload::Pong {
+                received: 7,
+                can_serve: false,
+                is_out_of_space: true,
+                is_current: false,
+                committed: LogPos(9),
+            },
             RaftPayload::Retention(RetentionNotice { wanted: LogPos(8), leader_start: Some(LogPos(4)), kept: 3 }),
             RaftPayload::Parts(b"list"),
             RaftPayload::NotMember { as_of: (3, 90) },

@@ -239,6 +239,8 @@ impl<S: Store, A> Log<S, A> {
     /// Clears the out-of-space state after storage has provided space.
     pub(super) fn on_space_available(&mut self) {
         self.retention.reclaiming = false;
+        // A new run withdraws a Raft node's request for a deletion.
+        self.retention.must_rerun |= self.retention.exhausted;
         if core::mem::take(&mut self.retention.exhausted) && !self.retention.full {
             let used = self.retention.used_percent();
             self.events.push_back(ServerEvent::DiskRecovered { used });
@@ -277,6 +279,11 @@ impl<S: Store, A> Log<S, A> {
     /// reclaimed and `Some(false)` otherwise.
     pub fn disk_full_state(&self) -> Option<bool> {
         self.retention.full.then_some(self.retention.reclaiming)
+    }
+
+    /// Returns whether the disk has no space for another append, and retention has found none.
+    pub fn is_out_of_space(&self) -> bool {
+        self.retention.exhausted
     }
 
     /// Returns the space on the CommitLog disk and on the ConsumeQueue disk, if measured.
@@ -353,7 +360,11 @@ impl<S: Store, A> Log<S, A> {
         let disk = disk.filter(|_| config.retention.clean_forcibly);
         self.cap.bridge_limit = disk.map_or(0, |disk| config.retention.safe_size(self.size(), disk).max(1));
         if self.retention.status_measurement.take_if(|pending| *pending == load_id).is_some() {
+            let was_high = self.retention.used_percent() > config.retention.forced;
             self.retention.space = space;
+            // A Raft node must not keep asking for a deletion while its status shows free space.
+            self.retention.must_rerun |=
+                config.raft.enabled && was_high && self.retention.used_percent() <= config.retention.forced;
             return;
         }
         let RetentionOp::Measuring { load_id: expected, usage_only } = self.retention.op else { return };

@@ -220,8 +220,7 @@ fn common_labels(config: &BrokerConfig) -> String {
 }
 
 impl<S: Store> Broker<S> {
-    /// Returns why the broker has permanently stopped accepting messages, or `None` if it is healthy. Transient
-    /// conditions, such as a full disk, are not reported.
+    /// Returns why the broker is not ready, or `None` if it is. A master with a full disk is ready, because it serves reads.
     pub fn unhealthy_reason(&self) -> Option<&'static str> {
         self.local_fault().or_else(|| {
             let is_listed = self.is_registered() || self.config.namesrvs.is_empty();
@@ -241,6 +240,10 @@ impl<S: Store> Broker<S> {
         match () {
             () if self.stopping => Some("the broker is shutting down"),
             () if self.log.has_failed() => Some("the store failed; see the broker's log"),
+            // A leader with a full disk still serves the consumers that free its space.
+            () if self.is_raft_follower() && self.log.is_out_of_space() => {
+                Some("this node's disk is full, so it does not replicate; free disk space")
+            }
             () => self.log.store().shortage().or_else(|| self.exclusion()).or_else(|| self.raft_unready_reason()),
         }
     }

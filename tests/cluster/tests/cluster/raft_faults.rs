@@ -315,6 +315,24 @@ fn has_error(world: &World, text: &str) -> bool {
 }
 
 #[test]
+fn follower_with_a_full_disk_is_not_ready_and_does_not_count_toward_tolerated_failures() {
+    let mut world = World::new();
+    let members = start_group_with(&mut world, 3, |_| {});
+    let leader = elect(&mut world, &members);
+    let full = followers(&members, leader)[0];
+    world.as_broker(full).store_mut().set_capacity(1 << 20);
+    for _ in 0..20 {
+        send(&mut world, &[leader], &vec![7; 100_000]).expect("two nodes are a majority");
+    }
+    world.run(15_000);
+    assert!(world.as_broker(full).unhealthy_reason().is_some_and(|reason| reason.contains("disk is full")));
+    assert_eq!([leader, full].map(|node| tolerated_failures(&mut world, node)), [0, 0]);
+    world.as_broker(full).store_mut().set_capacity(1 << 30);
+    world.run(15_000);
+    assert_eq!((world.as_broker(full).unhealthy_reason(), tolerated_failures(&mut world, leader)), (None, 1));
+}
+
+#[test]
 fn follower_that_is_far_behind_does_not_count_toward_tolerated_failures() {
     let mut world = World::new();
     let members = start_group_with(&mut world, 3, |config| config.max_gap = 1000);

@@ -24,7 +24,7 @@ impl RaftNode {
         self.raw().is_some() && !self.is_lagging()
     }
 
-    fn state_of(&self, member: &RaftMember, is_far_behind: bool) -> MemberState {
+    fn state_of(&self, member: &RaftMember, is_behind: bool) -> MemberState {
         let (is_reachable, is_current) = match self.peers.0.get(&member.id) {
             // On a slow link, the leader's first response to a ping waits behind its log data.
             Some(peer) => (peer.is_reachable.unwrap_or(self.leader() == Some(member.id)), peer.is_current),
@@ -34,7 +34,7 @@ impl RaftNode {
             () if !is_reachable => MemberState::Unreachable,
             () if self.leader() == Some(member.id) => MemberState::Leader,
             () if member.is_learner => MemberState::Learner,
-            () if is_current && !is_far_behind => MemberState::Follower,
+            () if is_current && !is_behind => MemberState::Follower,
             () => MemberState::Recovering,
         }
     }
@@ -55,7 +55,10 @@ impl<S: Store> Broker<S> {
                 address: member.address.clone(),
                 state: node.state_of(
                     member,
-                    if peer.is_some() { lag_bytes >= Some(self.max_raft_lag()) } else { self.trails_leader(node) },
+                    match peer {
+                        Some(peer) => peer.is_out_of_space || lag_bytes >= Some(self.max_raft_lag()),
+                        None => self.log.is_out_of_space() || self.trails_leader(node),
+                    },
                 ),
                 last_contact_ms: peer.map(|peer| self.now.mono.ms_since(peer.last_contact)),
                 lag_bytes,

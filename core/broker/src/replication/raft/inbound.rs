@@ -103,6 +103,7 @@ impl<S: Store> Broker<S> {
     fn on_payload(&mut self, now: Now, origin: &Origin<'_>, payload: RaftPayload<'_>) -> Admission {
         let from = origin.id;
         let can_serve = matches!(payload, RaftPayload::Ping(_)) && self.can_serve_clients();
+        let is_out_of_space = self.log.is_out_of_space();
         let Some(mut raft) = self.raft() else { return Admission::Accepted };
         raft.learn_from_leader(origin, &payload);
         let node = &mut *raft.node;
@@ -120,12 +121,19 @@ impl<S: Store> Broker<S> {
             RaftPayload::Ping(_) if matches!(node.state, NodeState::Halted) => {}
             RaftPayload::Ping(received) => {
                 let (is_current, committed) = (node.is_current(), node.committed);
-                let frame = node.encode_frame(RaftPayload::Pong { received, can_serve, is_current, committed });
+                let frame = node.encode_frame(RaftPayload::Pong {
+                    received,
+                    can_serve,
+                    is_out_of_space,
+                    is_current,
+                    committed,
+                });
                 node.peers.enqueue_control(from, frame);
             }
-            RaftPayload::Pong { received, can_serve, is_current, committed } => {
+            RaftPayload::Pong { received, can_serve, is_out_of_space, is_current, committed } => {
                 if let Some(peer) = node.peers.0.get_mut(&from) {
                     (peer.can_serve, peer.is_current, peer.committed) = (can_serve, is_current, Some(committed));
+                    peer.is_out_of_space = is_out_of_space;
                 }
                 raft.on_pong(from, received);
             }

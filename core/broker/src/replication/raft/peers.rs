@@ -64,6 +64,8 @@ pub struct Peer {
     pub was_up: bool,
     /// Whether the peer's latest `Pong` said that it could serve clients as the leader.
     pub can_serve: bool,
+    /// Whether the peer last reported that its disk is too full to replicate.
+    pub is_out_of_space: bool,
     /// Whether the peer's latest `Pong` said that it runs Raft with a complete log.
     pub is_current: bool,
     /// The end of the peer's committed log in its latest `Pong`, unless the peer has been unreachable since.
@@ -105,6 +107,7 @@ impl Peers {
                 is_reachable: None,
                 was_up: true,
                 can_serve: false,
+                is_out_of_space: false,
                 is_current: false,
                 committed: None,
                 retention: None,
