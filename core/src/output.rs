@@ -76,6 +76,11 @@ pub enum ServerEvent {
         /// The position at which replication starts.
         from: LogPos,
     },
+    /// This `SEMI_SYNC_MASTER` has started or stopped waiting for a slave. It does not wait when it starts.
+    SemiSyncChanged {
+        /// Whether a slave is in sync, so that sends wait for it.
+        is_in_sync: bool,
+    },
     /// This broker rejected a slave's attempt to replicate its log.
     SlaveRefused {
         /// The slave's address.

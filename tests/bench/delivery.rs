@@ -51,7 +51,8 @@ fn contenders<'a>(
     for &count in replicas {
         let topology = if count == 1 { "single node" } else { "three replicas" };
         all.push(contender(format!("Skylark, {topology}"), move || {
-            let builder = Cluster::builder().async_flush().settings(&format!("maxLogBytes={}\n", max_bytes.unwrap_or(0)));
+            let builder =
+                Cluster::builder().async_flush().settings(&format!("maxLogBytes={}\n", max_bytes.unwrap_or(0)));
             let cluster = if count == 1 { builder.masters(1) } else { builder.raft(count) }.start();
             let leader = cluster.node(if count == 1 { 0 } else { cluster.leader() });
             leader.connect().create_topic(TOPIC, 1);

@@ -14,7 +14,11 @@ pub(crate) fn slave(seconds: f64, sync: bool) -> [Sample; 2] {
         let cluster = Cluster::builder().async_flush().start();
         let master = cluster.start_broker(
             "a",
-            if replicated && sync { "haSlaves=127.0.0.1\nbrokerRole=SYNC_MASTER\n" } else { "haSlaves=127.0.0.1\nbrokerRole=ASYNC_MASTER\n" },
+            if replicated && sync {
+                "haSlaves=127.0.0.1\nbrokerRole=SYNC_MASTER\n"
+            } else {
+                "haSlaves=127.0.0.1\nbrokerRole=ASYNC_MASTER\n"
+            },
         );
         let slave = replicated.then(|| cluster.start_broker("slave", "brokerName=a\nbrokerRole=SLAVE\nbrokerId=1\n"));
         if let Some(slave) = &slave {

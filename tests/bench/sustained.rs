@@ -72,7 +72,10 @@ impl System {
             Self::Kafka(Kafka::start(replicas, TOPIC, QUEUES as u64, max_bytes))
         } else {
             let program = args.baseline.clone().filter(|_| name == "baseline").unwrap_or_else(binary);
-            let builder = Cluster::builder().async_flush().settings(&format!("maxLogBytes={max_bytes}\n")).namesrv_program(&program);
+            let builder = Cluster::builder()
+                .async_flush()
+                .settings(&format!("maxLogBytes={max_bytes}\n"))
+                .namesrv_program(&program);
             let mut cluster = if replicas == 1 { builder.masters(1) } else { builder.raft(replicas) }.start_namesrv();
             (0..replicas).for_each(|id| cluster.start_with(id, &program));
             let leader = cluster.node(if replicas == 1 { 0 } else { cluster.leader() });

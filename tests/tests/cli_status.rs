@@ -126,7 +126,7 @@ fn masters_slaves_and_namesrvs() {
     let broker =
         |name, settings| Server::start_role(&tmp, "broker", name, &format!("namesrvAddr={namesrvs}\n{settings}"));
     let (a, b) = (broker("a", "brokerName=a\nhaSlaves=127.0.0.1"), broker("b", "brokerName=b"));
-    wait_for_status(namesrvs, "", 3, &["slave-missing"]);
+    wait_for_status(namesrvs, "", 3, &["slave-missing", "unreplicated"]);
     let slave = broker("slave", "brokerName=a\nbrokerRole=SLAVE\nbrokerId=1");
     for (master, messages) in [(&a, 3), (&b, 4)] {
         let mut conn = master.connect();

@@ -10,9 +10,7 @@ pub mod monitoring;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use skylark::client::{
-    Client, Connector, Credentials, OutgoingMessage, Producer, StartFrom, TlsClient, config,
-};
+use skylark::client::{Client, Connector, Credentials, OutgoingMessage, Producer, StartFrom, TlsClient, config};
 use tokio::runtime::Runtime;
 
 use cluster::{Cluster, curl, poll};

@@ -32,7 +32,14 @@ fn slave_that_joins_late_serves_kept_messages_after_its_promotion() {
     master.kill();
     assert!(slave.stop().success());
 
-    let mut promoted = cluster.start_broker("slave", "brokerName=a");
+    // The master could have acknowledged sends alone, so the promotion needs a confirmation.
+    let mut unconfirmed = std::process::Command::new(skylark_tests::binary());
+    unconfirmed
+        .args(["broker", "--name=a", "--listen=127.0.0.1:0", "--attached", "--dir"])
+        .arg(cluster.dir.join("slave"));
+    let refusal = String::from_utf8(unconfirmed.output().expect("run the broker").stderr).expect("text");
+    let (_, end) = refusal.split_once("pass --promote-at ").unwrap_or_else(|| panic!("not refused: {refusal}"));
+    let mut promoted = cluster.start_broker("slave", &format!("brokerName=a\npromoteAt={end}"));
     let mut conn = promoted.connect();
     expected.extend(send_audit(&mut conn));
     replace_log(&mut conn);

@@ -280,6 +280,11 @@ fn check_replication(set: &ReplicaSet, problems: &mut Vec<Problem>) {
         report("slave-disconnected", message, remedy);
     }
     let in_sync = connections.iter().filter(|connection| connection["inSync"] == true).count();
+    let is_semi_sync = master.settings.get("brokerRole").is_some_and(|role| role == "SEMI_SYNC_MASTER");
+    if is_semi_sync && !listed.is_empty() && in_sync == 0 {
+        let message = format!("broker {name} acknowledges sends without a second copy, because no slave is in sync");
+        report("unreplicated", message, "restore a slave; promoting one before it has caught up loses messages");
+    }
     let required = master.setting::<usize>("inSyncReplicas").unwrap_or(1).saturating_sub(1);
     if master.settings.get("brokerRole").is_some_and(|role| role == "SYNC_MASTER") && in_sync < required {
         let message = format!(

@@ -81,6 +81,16 @@ fn slave_that_does_not_replicate_is_reported() {
 }
 
 #[test]
+fn default_master_without_a_slave_in_sync_is_reported() {
+    for (is_in_sync, expected) in [(true, (Health::Healthy, vec![])), (false, (Health::Degraded, vec!["unreplicated"]))]
+    {
+        let settings = "brokerRole=SEMI_SYNC_MASTER haSlaves=10.0.0.2";
+        let master = broker(0, settings, json!({ "haConnectionInfo": [{ "inSync": is_in_sync }] }));
+        assert_eq!(problems(vec![master, broker(1, "", json!(null))]), expected);
+    }
+}
+
+#[test]
 fn lagging_and_recovering_members_are_reported() {
     let members = json!([
         { "id": "n0", "state": "leader" },

@@ -14,7 +14,6 @@ use skylark_core::record::properties::{self, ORIGIN_MESSAGE_ID, RETRY_TOPIC, UNI
 use skylark_core::record::{MAX_BODY, Record, sys_flag};
 use skylark_core::sorted::sort;
 use skylark_core::time::Unix;
-use skylark_core::wire::codes::Code;
 use skylark_core::wire::id::offset_id;
 use skylark_core::wire::names::{RESEND_LOG, TOOLS_GROUP, retried_topic};
 use skylark_core::wire::request::{QueueRef, Request, SendMessage};

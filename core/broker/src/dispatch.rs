@@ -15,6 +15,7 @@ impl<S: Store> Broker<S> {
     /// Wakes the pulls and pops that wait for messages that have just become readable. Then responds to each send that
     /// has reached the required durability or has timed out.
     pub(crate) fn dispatch_and_ack(&mut self, now: Now) {
+        self.drive_semi_sync(now.mono);
         let (mut pulls, mut pops) = (Vec::new(), Vec::new());
         while let Some(Dispatched { topic, queue_id, tags, at, stored, light }) = self.log.next_dispatched() {
             let is_replicated = self.is_slave() || at < self.history.own_from;

@@ -37,8 +37,10 @@ pub enum FlushMode {
 /// A broker's role among the brokers that share its name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Role {
-    /// A master that acknowledges sends without waiting for slaves.
+    /// A master that waits for a slave while one is in sync, and otherwise acknowledges sends alone.
     #[default]
+    SemiSyncMaster,
+    /// A master that acknowledges sends without waiting for slaves.
     AsyncMaster,
     /// A master that acknowledges a send once enough slaves have the message.
     SyncMaster,
@@ -149,8 +151,10 @@ pub struct BrokerConfig {
     pub cluster: String,
     /// Broker id; 0 for the master. Apache RocketMQ setting: `brokerId`.
     pub id: i64,
-    /// Apache RocketMQ setting: `brokerRole`. Default: [`Role::AsyncMaster`].
+    /// Apache RocketMQ setting: `brokerRole`. Default: [`Role::SemiSyncMaster`].
     pub role: Role,
+    /// The end of a slave's log at which the operator has confirmed its promotion. Default: none.
+    pub promote_at: Option<u64>,
     /// Hosts that may replicate the log, in addition to the Raft peers. The replication port is closed if there
     /// are neither.
     pub slaves: Vec<HostPattern>,
@@ -370,7 +374,8 @@ impl Default for BrokerConfig {
             name: "broker-a".into(),
             cluster: "DefaultCluster".into(),
             id: 0,
-            role: Role::AsyncMaster,
+            role: Role::SemiSyncMaster,
+            promote_at: None,
             slaves: Vec::new(),
             ha_port: 0,
             in_sync_replicas: 2,
@@ -536,7 +541,7 @@ impl BrokerConfig {
         }
         match self.role {
             // As in Apache RocketMQ, a master has id 0 regardless of `brokerId`.
-            Role::AsyncMaster | Role::SyncMaster => self.id = 0,
+            Role::SemiSyncMaster | Role::AsyncMaster | Role::SyncMaster => self.id = 0,
             Role::Slave if self.id == 0 => {
                 return Err("brokerRole=SLAVE requires a brokerId greater than 0, such as 1");
             }

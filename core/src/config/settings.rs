@@ -27,11 +27,12 @@ crate::settings_with_tls! {
     "brokerClusterName" "cluster" fixed cluster = name(), "Name of the cluster that the broker belongs to.";
     "brokerName" "name" fixed name = name(), "Broker name, shared by a master and its slaves.";
     "brokerId" "" fixed id = number(0..=1 << 30), "Broker ID: 0 for a master, or a unique positive number for a slave.";
-    "brokerRole" "" fixed role = role() as format_role, "Replication role: ASYNC_MASTER, SYNC_MASTER (waits for slaves before acknowledging a send), or SLAVE (replicates the master with the same brokerName).";
+    "brokerRole" "" fixed role = role() as format_role, "Replication role: SEMI_SYNC_MASTER (waits for a slave while one is in sync), SYNC_MASTER (always waits for slaves), ASYNC_MASTER (never waits), or SLAVE (replicates the master with the same brokerName).";
+    "promoteAt" "" fixed promote_at = log_position() as format_optional, "Confirms that a slave of a SEMI_SYNC_MASTER becomes the master although it may lack acknowledged messages. The value is the end of the slave's log (commitLogMaxOffset), so it confirms only one promotion.";
     "haSlaves" "" fixed slaves = hosts() as format_hosts, "IP addresses, networks (such as 10.0.1.0/24) or host names of the slaves that may replicate the log, separated by `;`. Master-slave replication has no authentication, so these hosts can read all messages. In a Raft group, additional hosts that nodes may connect from, for example through NAT; these hosts can also modify the log unless innerClientAuthenticationCredentials is set.";
     "haListenPort" "" fixed ha_port = number(0..=65_535), "Replication port; 0 means listenPort + 1.";
     "inSyncReplicas" "" fixed in_sync_replicas = number(1..=9), "Number of replicas, including the master, that must have a message before a SYNC_MASTER acknowledges it.";
-    "slaveTimeout" "" live slave_timeout = number(100..=HOURS), "Time that a send waits for replication before it returns FLUSH_SLAVE_TIMEOUT, in ms.";
+    "slaveTimeout" "" live slave_timeout = number(100..=HOURS), "Time that a send waits for replication before it returns FLUSH_SLAVE_TIMEOUT, in ms. A SEMI_SYNC_MASTER continues alone after half this time.";
     "haMaxGapNotInSync" "" live max_gap = bytes(1 << 10..=1 << 40), "Replication lag, in bytes, at which a slave counts as out of sync. If too few slaves are in sync, a send to a SYNC_MASTER returns SLAVE_NOT_AVAILABLE.";
     "createCatalog" "" fixed creates_catalog = boolean(), "If the cluster has no catalog, create one that this broker name owns, as `skylark catalog create` does. Set it for only one broker name.";
     "slaveReadEnable" "" live slave_read = boolean(), "Allow consumers to read from slaves, and redirect lagging consumers to a slave.";
@@ -150,16 +151,24 @@ fn percent_range(index: usize) -> core::ops::RangeInclusive<i64> {
     low.into()..=high.into()
 }
 
-const ROLES: [(&str, Role); 3] =
-    [("ASYNC_MASTER", Role::AsyncMaster), ("SYNC_MASTER", Role::SyncMaster), ("SLAVE", Role::Slave)];
+const ROLES: [(&str, Role); 4] = [
+    ("SEMI_SYNC_MASTER", Role::SemiSyncMaster),
+    ("ASYNC_MASTER", Role::AsyncMaster),
+    ("SYNC_MASTER", Role::SyncMaster),
+    ("SLAVE", Role::Slave),
+];
 
 fn role(text: &str) -> Result<Role, String> {
     let found = ROLES.iter().find(|(name, _)| name.eq_ignore_ascii_case(text));
-    found.map(|(_, role)| *role).ok_or_else(|| "ASYNC_MASTER, SYNC_MASTER or SLAVE".into())
+    found.map(|(_, role)| *role).ok_or_else(|| "SEMI_SYNC_MASTER, ASYNC_MASTER, SYNC_MASTER or SLAVE".into())
 }
 
 fn format_role(value: Role) -> String {
     ROLES.iter().find(|(_, role)| *role == value).map_or("", |(name, _)| name).into()
+}
+
+fn log_position(text: &str) -> Result<Option<u64>, String> {
+    (!text.is_empty()).then(|| text.parse()).transpose().map_err(|_| "a physical offset".into())
 }
 
 fn hosts(text: &str) -> Result<Vec<HostPattern>, String> {
@@ -332,7 +341,7 @@ mod tests {
     #[test]
     fn invalid_value_error_describes_valid_values() {
         for (key, bad, hint) in [
-            ("brokerRole", "MASTER", "ASYNC_MASTER, SYNC_MASTER or SLAVE"),
+            ("brokerRole", "MASTER", "SEMI_SYNC_MASTER, ASYNC_MASTER, SYNC_MASTER or SLAVE"),
             ("brokerId", "-1", "0 to"),
             ("haSlaves", "10.0.0.4:10912", "IP addresses"),
             ("deleteWhen", "24", "00 to 23"),

@@ -17,6 +17,10 @@ pub(super) fn log_event(event: &ServerEvent) {
         ServerEvent::CatalogFailed { reason } => warn!(why = %escape::line(reason), "cannot follow the catalog"),
         ServerEvent::StoreRefused { reason } => error!(why = %escape::line(reason), "cannot join the cluster"),
         ServerEvent::SlaveJoined { slave, from } => info!(%slave, from = from.0, "a slave started replicating"),
+        ServerEvent::SemiSyncChanged { is_in_sync: true } => info!("a slave is in sync, and sends wait for it"),
+        ServerEvent::SemiSyncChanged { is_in_sync: false } => {
+            warn!("no slave confirms messages in time; acknowledging sends without a second copy");
+        }
         ServerEvent::SlaveRefused { slave, reason } => {
             warn!(%slave, why = %reason, "rejected a slave's replication request");
         }

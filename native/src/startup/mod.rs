@@ -186,6 +186,21 @@ fn open_blocking(dir: &Path, options: store::Options, is_slave: bool) -> Result<
     Ok(LoadedStore { store: opened, tables })
 }
 
+/// Refuses to promote a slave that may lack acknowledged messages, unless the operator has confirmed the `end` of its log.
+fn check_promotion(config: &BrokerConfig, tables: &SavedTables, end: u64) -> Result<(), CommandError> {
+    let is_slave = config.role == skylark_core::config::Role::Slave && !config.raft.enabled;
+    // A backup or a `parted-N` directory has a slave's tables, but is not that slave's store.
+    let was_slave = store::resync::replicated_from(&OsFileSystem::default(), Path::new(&config.store_dir)).is_some();
+    if is_slave || !was_slave || tables.losses.has_semi_sync_master.is_none() || config.promote_at == Some(end) {
+        return Ok(());
+    }
+    Err(CommandError::Usage(format!(
+        "cannot promote this slave without confirmation: its log ends at physical offset {end}, and its master may have \
+         acknowledged later messages while no slave was in sync. If the master's store is intact, start the master instead, \
+         and this broker as its slave. To promote this slave and give up any such messages, pass --promote-at {end}"
+    )))
+}
+
 impl LoadedStore {
     pub(crate) fn is_new(&self) -> bool {
         self.tables.is_new()
@@ -217,6 +232,7 @@ impl RunningBroker {
                 config.raft.group
             )));
         }
+        check_promotion(&config, &tables, recovered.end.0)?;
         let (dir, is_replica) =
             (Path::new(&config.store_dir), config.raft.enabled || config.role == skylark_core::config::Role::Slave);
         store::resync::record_role(&OsFileSystem::default(), dir, is_replica, recovered.end).map_err(|error| {

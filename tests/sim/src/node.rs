@@ -105,6 +105,8 @@ pub struct Node {
     pub powered_off: bool,
     /// Whether the power has failed since the node last opened its store.
     pub has_lost_power: bool,
+    /// The incarnation of a master with the default role that has reported a slave in sync.
+    pub in_sync_incarnation: Option<u64>,
     /// Whether the simulator has ever destroyed the end of this Raft node's log.
     pub has_lost_log: bool,
     /// Selects the kind of crash that `SimFs::crash_at` has scheduled: `true` for a power failure, and `false` for a
@@ -165,6 +167,7 @@ impl Node {
             paused_until: 0,
             powered_off: false,
             has_lost_power: false,
+            in_sync_incarnation: None,
             has_lost_log: false,
             crash_cuts_power: false,
             disk_slowdown: 1,
@@ -338,7 +341,8 @@ pub fn broker_config(cluster: &ClusterConfig, node: usize, role: Role, address: 
         Role::Slave { of } => (of, config::Role::Slave, 1),
         Role::Member { of, id } => (of, config::Role::AsyncMaster, id),
         _ if cluster.in_sync > 1 => (node, config::Role::SyncMaster, 0),
-        _ => (node, config::Role::AsyncMaster, 0),
+        _ if cluster.in_sync == 0 && cluster.slaves > 0 => (node, config::Role::AsyncMaster, 0),
+        _ => (node, config::Role::default(), 0),
     };
     let raft = RaftConfig {
         enabled: cluster.members > 0,

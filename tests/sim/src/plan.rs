@@ -67,8 +67,7 @@ shape! {
     slaves,
     /// Number of nodes in each broker's Raft group. 0 disables Raft.
     members,
-    /// Number of replicas, including the master, that must have a message before the master acks it. With 2, the master
-    /// waits for its slave. Does not apply to Raft.
+    /// The role of a master with a slave: 0 for `ASYNC_MASTER`, 1 for the default role, and 2 for `SYNC_MASTER`.
     in_sync,
     /// Number of topics.
     topics,
@@ -405,10 +404,10 @@ impl Plan {
             workers: [0, 0, 2, 16][Random::salted(seed, "workers", 0).below(4) as usize],
             slaves: u64::from(replication == 1),
             members: if replication == 2 { 3 } else { 0 },
-            in_sync: if replication == 1 && replica_random.once_in(2) { 2 } else { 0 },
+            in_sync: if replication == 1 { [1, 1, 1, 2, 0][replica_random.below(5) as usize] } else { 0 },
             topics: r.between(1, 3),
             queues: r.between(1, 4),
-            sync: r.below(2),
+            sync: r.below(4).min(1),
             segment: 64 << r.below(3),
             flush: [50, 500, 2000][r.below(3) as usize],
             ordered: u64::from(Random::salted(seed, "ordered", 0).once_in(4)),

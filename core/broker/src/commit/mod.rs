@@ -2,6 +2,7 @@
 
 #[cfg(feature = "raft")]
 pub mod raft;
+pub mod semi_sync;
 
 use skylark_core::backend::table_writer::{Version, not_saved};
 use skylark_core::config::Role;
@@ -180,6 +181,10 @@ impl<S: Store> Broker<S> {
 
     /// Returns whether enough slaves are in sync with log position `end`, or `None` if sends do not wait for slaves.
     pub(crate) fn sync_replicas_available(&self, end: LogPos) -> Option<bool> {
+        if self.is_semi_sync_master() {
+            // `drive_semi_sync` releases the waiting sends if no slave is in sync.
+            return (self.replication.semi_sync.is_in_sync || !self.replication.slaves.is_empty()).then_some(true);
+        }
         let required = self.config.in_sync_replicas.saturating_sub(1);
         let is_sync = self.config.role == Role::SyncMaster && required > 0 && !self.is_raft_node();
         is_sync.then(|| self.in_sync_slaves(end) >= required)

@@ -118,6 +118,7 @@ impl<S: Store> Broker<S> {
         }
         let mode = match self.config.role {
             Role::SyncMaster if self.sync_replicas_available(self.log.end()).is_some() => "sync",
+            Role::SemiSyncMaster if self.replication.semi_sync.is_in_sync => "sync",
             _ if self.is_slave() || !members.is_empty() => "async",
             _ => "none",
         };

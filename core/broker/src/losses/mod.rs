@@ -137,6 +137,12 @@ impl<S: Store> Broker<S> {
             self.losses.table.imported_at = self.restart.is_some().then_some(started_at);
             self.writer.mark_changed(Table::Losses);
         }
+        if self.losses.table.was_slave {
+            self.losses.table.has_semi_sync_master = saved.has_semi_sync_master;
+        } else if saved.has_semi_sync_master.is_some() && !self.catalog().exists() {
+            // With a catalog, the store mark shows whether messages are missing.
+            self.report_loss(Loss { is_minimum: Some(true), ..Loss::new(LossCause::Promotion, "", "") });
+        }
         if saved.was_slave != self.losses.table.was_slave {
             self.losses.table.rolled_back_at = self.restart.is_some().then_some(started_at);
             self.writer.mark_changed(Table::Losses);

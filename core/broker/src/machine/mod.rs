@@ -159,7 +159,7 @@ pub struct Broker<S: Store> {
 /// A snapshot of a broker's role and log positions, for in-process monitoring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// One of `ASYNC_MASTER`, `SYNC_MASTER`, `SLAVE`, `LEADER` or `FOLLOWER`.
+    /// One of `SEMI_SYNC_MASTER`, `ASYNC_MASTER`, `SYNC_MASTER`, `SLAVE`, `LEADER` or `FOLLOWER`.
     pub role: &'static str,
     /// End of the log.
     pub end: LogPos,
@@ -240,6 +240,7 @@ impl<S: Store> Broker<S> {
             catalog: CatalogState::new(seed, is_writer.then_some(recovered.end)),
             replication: Replication {
                 slaves: Slaves::default(),
+                semi_sync: crate::commit::semi_sync::SemiSync::default(),
                 mirror: super::replication::mirror::Mirror::default(),
                 part_repair: super::replication::part_repair::PartRepair::default(),
                 scrub: super::replication::scrub::Scrub::default(),
@@ -671,6 +672,7 @@ impl<S: Store> Machine for Broker<S> {
             self.catalog.deadline(),
             self.forwarded_deadline(),
             self.slaves_deadline(),
+            self.replication.semi_sync.deadline(),
             self.fetch_deadline(),
             self.raft_deadline(),
         ];

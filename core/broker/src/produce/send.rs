@@ -605,7 +605,8 @@ impl<S: Store> Broker<S> {
         match self.sync_replicas_available(stored.end).filter(|_| wait && !planted(Bug::AckBeforeCopy)) {
             Some(true) => {
                 watermarks = watermarks.with(Watermark::Replicated);
-                timeout_ms = self.config.slave_timeout;
+                // A semi-synchronous master stops waiting for its slave by itself, so only its flush can time out.
+                timeout_ms = self.config.slave_timeout + if self.is_semi_sync_master() { timeout_ms } else { 0 };
             }
             Some(false) => {
                 if let Reply::Sent(response) = &mut reply {

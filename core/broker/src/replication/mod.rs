@@ -26,6 +26,7 @@ use super::tables::Tables;
 pub struct Replication {
     /// The slaves that replicate from this broker.
     pub slaves: Slaves,
+    pub semi_sync: crate::commit::semi_sync::SemiSync,
     /// The link to the master, if this broker is a slave.
     pub master: Option<MasterLink>,
     pub mirror: mirror::Mirror,

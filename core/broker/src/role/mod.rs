@@ -29,6 +29,7 @@ impl<S: Store> Broker<S> {
             (_, true) => "LEADER",
             (Role::Slave, false) => "SLAVE",
             (Role::SyncMaster, false) => "SYNC_MASTER",
+            (Role::SemiSyncMaster, false) => "SEMI_SYNC_MASTER",
             (Role::AsyncMaster, false) => "ASYNC_MASTER",
         };
         Status {

@@ -95,8 +95,11 @@ fn a_carried_message_arrives_once_if_its_segment_stays_until_the_copy_is_flushed
         world.hold = |request| matches!(request, StoreRequest::Flush);
         world.broker.log.request_space(world.now.mono, 50_000);
         world.run_seconds(70);
-        assert_eq!((world.first_segment(), &*world.read("T", 0)), (0, "0:a"));
+        assert_eq!((world.first_segment(), &*world.read("T", 0)), (0, "end 0"));
+        world.hold = |_| false;
         world.release();
+        world.run_seconds(70);
+        assert_eq!(world.read("T", 0), "0:a");
     }
 }
 
@@ -357,6 +360,24 @@ fn timers_that_are_due_together_leave_space_to_free_their_segments() {
     let queue = QueueRef { topic: "T", queue_id: 0 };
     assert_eq!(world.request(Request::MaxOffset(queue)), Some(Reply::Offset(380)));
     world.offer_message("T", &[]).expect("sends resume");
+}
+
+#[test]
+fn promotion_without_a_catalog_reports_that_the_master_may_have_acknowledged_sends_alone() {
+    let mut world = World::plain();
+    world.broker.config.role = skylark_core::config::Role::Slave;
+    world.broker.losses.table.has_semi_sync_master = Some(true);
+    world.broker.writer.mark_changed(Table::Losses);
+    world.run_seconds(10);
+    let mut world = world.restarted_at(world.broker.log.start());
+    world.run_seconds(10);
+    assert!(world.losses().is_empty());
+    world.broker.config.role = BrokerConfig::default().role;
+    let losses = world.restarted_at(world.broker.log.start()).losses();
+    assert!(
+        matches!(&losses[..], [loss] if loss.starts_with("may have lost messages, because this slave")),
+        "{losses:?}"
+    );
 }
 
 #[test]

@@ -97,11 +97,10 @@ impl Client {
             });
             keys = Vec::from([first.transaction_id.into()]);
         }
-        let result =
-            parse_send_results(&send.topic, send.queue.as_ref(), keys, response).map(|(results, handle)| {
-                send.recall_handle = handle;
-                results
-            });
+        let result = parse_send_results(&send.topic, send.queue.as_ref(), keys, response).map(|(results, handle)| {
+            send.recall_handle = handle;
+            results
+        });
         self.finish_send(now, id, result);
     }
 
@@ -260,7 +259,8 @@ impl Client {
             SendOrigin::SendBack(assign, offset) => {
                 // The nacked message was copied to the retry topic. If the copy's flush or replication timed out, the
                 // copy can still be lost, so do not ack the original.
-                let stored = result.err().is_none_or(|error| error.kind == ErrorKind::Refused(Code::SLAVE_NOT_AVAILABLE));
+                let stored =
+                    result.err().is_none_or(|error| error.kind == ErrorKind::Refused(Code::SLAVE_NOT_AVAILABLE));
                 self.on_retry_copy_sent(now, assign, offset, stored);
             }
         }

@@ -15,6 +15,8 @@ objects! {
         losses: Vec<Loss> = "losses",
         /// The broker's first start after the last promotion or loss of a part of its log, in Unix ms.
         rolled_back_at: Option<i64> = "rolledBackAt",
+        /// Set on a slave whose master acknowledges sends alone while no slave is in sync.
+        has_semi_sync_master: Option<bool> = "semiSyncMaster",
         /// Whether the broker last ran as a slave, which reports nothing that its retention deletes.
         was_slave: bool = "slave",
     }
@@ -90,6 +92,10 @@ impl Loss {
             ),
             Some(LossCause::Cap) => ("the log reached maxLogBytes", "consume sooner, or raise maxLogBytes"),
             Some(LossCause::Expiry) => ("they expired", "consume sooner, or raise the topic's retention or expiration"),
+            Some(LossCause::Promotion) if self.messages == 0 => (
+                "this slave was promoted, and its master may have acknowledged sends without it",
+                "start the old master as a slave, which saves such messages in a parted-N directory",
+            ),
             Some(LossCause::Promotion) => (
                 "retention had deleted them before this slave was promoted",
                 "give slaves enough disk space and retention time",
@@ -120,7 +126,9 @@ impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = if self.group.is_empty() && self.is_history.is_none() { "unconsumed " } else { "" };
         let bound = if self.is_minimum.is_some() { "at least " } else { "" };
-        if self.messages == 0 {
+        if self.messages == 0 && self.cause == LossCause::Promotion.name() {
+            f.write_str("may have lost messages")?;
+        } else if self.messages == 0 {
             f.write_str("lost an unknown number of messages")?;
         } else {
             write!(f, "lost {bound}{} {kind}message{}", self.messages, if self.messages == 1 { "" } else { "s" })?;

@@ -363,7 +363,7 @@ mod tests {
             ":3: unknown setting [sendMessageThreadPolNums]; did you mean sendMessageThreadPoolNums?",
             ":4: aclEnable = true requires ACL 1.0, which is not supported; set authenticationEnabled",
             ":6: deleteWhen has invalid value [24]; set it to one or more hours from 00 to 23",
-            ":7: brokerRole has invalid value [MASTER]; set it to ASYNC_MASTER, SYNC_MASTER or SLAVE",
+            ":7: brokerRole has invalid value [MASTER]; set it to SEMI_SYNC_MASTER, ASYNC_MASTER, SYNC_MASTER or SLAVE",
         ]
         .iter()
         .enumerate()
@@ -449,6 +449,7 @@ mod tests {
             "maxSubjectLanes",
             "laneExpirationDays",
             "readRetiredStore",
+            "promoteAt",
             "maxEdges",
             "maxSubjectEdges",
             "edgeBehindMs",

@@ -187,6 +187,27 @@ fn sync_master_waits_for_slave_flush() {
 }
 
 #[test]
+fn default_master_waits_for_a_slave_only_while_one_is_in_sync() {
+    // This test covers guarantee DUR-3.
+    let (mut world, master, slave) = pair(Role::default(), 1);
+    let code = |reply| if let Some(Reply::Sent(SendResponse { code, .. })) = reply { Some(code) } else { None };
+    for _ in 0..2 {
+        assert_eq!(send(&mut world, master, "T", b"replicated").code, Code::SUCCESS);
+        assert_eq!(world.as_broker(slave).status().flushed, world.as_broker(master).status().end);
+        world.stalled_flush = Some(slave);
+        assert_eq!(world.request(master, Request::Send(message("T", b"waits"))), None);
+        world.run(1499);
+        assert_eq!(world.response(), None, "the master waits for half of slaveTimeout");
+        world.run(1);
+        assert_eq!(code(world.response()), Some(Code::SUCCESS));
+        assert_eq!(send(&mut world, master, "T", b"alone").code, Code::SUCCESS);
+        world.stalled_flush = None;
+        world.restart_broker(slave);
+        world.run(10_000);
+    }
+}
+
+#[test]
 fn sync_master_requires_in_sync_replicas() {
     let (mut world, master, _) = pair_with(Role::SyncMaster, 1, |config| config.in_sync_replicas = 3);
     assert_eq!(

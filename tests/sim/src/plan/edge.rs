@@ -42,7 +42,7 @@ impl ClusterConfig {
             brokers: 1,
             groups: 1,
             queues: r.between(1, 4),
-            sync: r.below(2),
+            sync: r.below(4).min(1),
             segment: 64,
             flush: pick(r, &[50, 500, 2000]),
             body: 400,
@@ -56,7 +56,7 @@ impl ClusterConfig {
             streams: r.below(1 << STREAMS.len()) & (r.below(1 << STREAMS.len()) | 0b100),
             standalone: r.below(2),
             edge_queues: r.between(1, 3),
-            edge_sync: u64::from(r.once_in(4)),
+            edge_sync: u64::from(!r.once_in(4)),
             retention: pick(r, &[0, 1, 72]),
             uplink: pick(r, &[0, 0, 6, 64, 1024]),
             uplink_latency: pick(r, &[0, 20, 50, 400]),
@@ -70,8 +70,19 @@ impl ClusterConfig {
             cluster.topology = pick(r, &[0, 0, 0, 1, 2]);
         }
         if cluster.topology != 1 {
-            let centers =
-                ["", "", "", "brokers 2", "brokers 2", "slaves 1", "slaves 1 in_sync 2", "members 3", "members 3"];
+            let centers = [
+                "",
+                "",
+                "",
+                "brokers 2",
+                "brokers 2",
+                "slaves 1",
+                "slaves 1 in_sync 1",
+                "slaves 1 in_sync 1",
+                "slaves 1 in_sync 2",
+                "members 3",
+                "members 3",
+            ];
             cluster.apply_settings(pick(r, &centers));
             cluster.no_lanes = u64::from(r.once_in(8));
             cluster.center_cap = pick(r, &[0, 0, 0, 4, 8]);

@@ -263,7 +263,9 @@ impl World {
             return self.check_majority(node, at);
         }
         let cluster = &self.plan.cluster;
-        if cluster.in_sync < 2 || sent.code != Code::SUCCESS || self.nodes[node].role != Role::Server {
+        let host = &self.nodes[node];
+        let waits_for_slave = cluster.in_sync > 1 || host.in_sync_incarnation == Some(host.incarnation);
+        if !waits_for_slave || sent.code != Code::SUCCESS || self.nodes[node].role != Role::Server {
             return;
         }
         let slave = node::member(cluster, node, 1);
@@ -358,12 +360,20 @@ impl World {
                 if loss.is_history.is_some() && !self.has_edges() {
                     let result = self.oracle.on_history_lost(broker, loss);
                     self.record_check(result);
+                } else if loss.cause == LossCause::Promotion.name() && loss.messages == 0 {
+                    // This report names no messages, so it excuses no loss.
                 } else if loss.cause != LossCause::Store.name() {
                     self.oracle.on_loss_reported(broker, node, loss);
                 } else if self.plan.cluster.members > 1 && !self.is_edge_broker(node) {
                     self.record_violation("CAT-6", format!("node {node} of an intact Raft group {loss}"));
                 } else {
                     self.cover("lost store reported");
+                }
+            }
+            ServerEvent::SemiSyncChanged { is_in_sync } => {
+                self.nodes[node].in_sync_incarnation = is_in_sync.then_some(self.nodes[node].incarnation);
+                if !is_in_sync && self.oracle.is_fault_free() && self.plan.cluster.bandwidth == 0 {
+                    self.record_violation("DUR-3", format!("master {node} left its slave behind in a fault-free run"));
                 }
             }
             ServerEvent::StoreRefused { reason } => self.record_violation("CAT-6", reason.clone()),

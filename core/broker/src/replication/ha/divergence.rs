@@ -46,6 +46,10 @@ impl<S: Store> Broker<S> {
         }
         let local = self.log.segment_size();
         let settings = core::str::from_utf8(response.body).unwrap_or_default();
+        let is_semi_sync = settings.contains("brokerRole=SEMI_SYNC_MASTER").then_some(true);
+        if core::mem::replace(&mut self.losses.table.has_semi_sync_master, is_semi_sync) != is_semi_sync {
+            self.writer.mark_changed(Table::Losses);
+        }
         let remote = settings.lines().find_map(|line| line.trim().strip_prefix("mappedFileSizeCommitLog="));
         if let Some(remote) = remote.filter(|remote| remote.trim().parse() != Ok(local)) {
             let reason = format!(

@@ -198,7 +198,8 @@ impl<S: Store> Broker<S> {
             address: slave.peer.to_string(),
             acked_offset: slave.acked_offset.0 as i64,
             next: slave.next.0 as i64,
-            in_sync: end.0.saturating_sub(slave.acked_offset.0) < self.log.padded_lag(end, self.config.max_gap),
+            in_sync: end.0.saturating_sub(slave.acked_offset.0) < self.log.padded_lag(end, self.config.max_gap)
+                && (self.replication.semi_sync.is_in_sync || !self.is_semi_sync_master()),
         };
         let mut slaves: Vec<_> = self.replication.slaves.iter().map(slave).collect();
         slaves.extend(self.peer_status());

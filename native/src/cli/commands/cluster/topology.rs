@@ -123,7 +123,7 @@ impl Topology {
                 ));
             } else if key == "brokerRole" && file::bare_value(&property.value).trim().eq_ignore_ascii_case("SLAVE") {
                 errors.push(format!(
-                    "{location}: brokerRole cannot be SLAVE in a cluster file, where it sets the role of the masters; set it to ASYNC_MASTER or SYNC_MASTER, and add slaves with `slaves=N`"
+                    "{location}: brokerRole cannot be SLAVE in a cluster file, where it sets the role of the masters; set it to SEMI_SYNC_MASTER, ASYNC_MASTER or SYNC_MASTER, and add slaves with `slaves=N`"
                 ));
             } else if let Some(suggestion) = nearest(key, COUNTS.iter().map(|(name, ..)| *name)) {
                 errors
