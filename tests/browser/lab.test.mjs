@@ -271,11 +271,10 @@ test("wiping the only disk loses every message", async (t) => {
 test("a power failure loses unflushed messages, unless the flush is synchronous", async (t) => {
   const { page, act, count, customize, waitForMore } = await openPreset(t, "single", 1);
   for (const syncFlush of [false, true]) {
-    if (syncFlush) {
-      await customize({ brokers: 1 }, { syncFlush });
-      await page.getByTestId("lab-guarantee").getByText("also survives a power failure").waitFor();
-      await page.getByTestId("lab-map").waitFor();
-    }
+    await customize({ brokers: 1 }, { syncFlush });
+    const guarantee = syncFlush ? "also survives a power failure" : "A power failure can lose";
+    await page.getByTestId("lab-guarantee").getByText(guarantee).waitFor();
+    await page.getByTestId("lab-map").waitFor();
     await page.getByTestId("lab-rate").selectOption("1000");
     await waitForMore("acked", 500);
     await act(1, "power");

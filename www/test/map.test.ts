@@ -177,7 +177,7 @@ test("a master that is down has no traffic, although its name still has a rate",
 
 test("the Lab gets the same topology, or the closest one within its limits", () => {
   const open = (snapshot: Snapshot) => parseTopology(formatTopology(labTopology(snapshot)));
-  const settings = { topics: 1, namesrvs: 2, brokers: 2, slaves: 1, producers: 2, groups: 3, consumers: 6 };
+  const settings = { topics: 1, sync: 1, namesrvs: 2, brokers: 2, slaves: 1, producers: 2, groups: 3, consumers: 6 };
   assert.deepEqual(open(cluster(2, 2, times(3, group))), { settings, isReduced: false });
   const reduced = { ...settings, brokers: 9, slaves: 0, producers: 30, groups: 9, consumers: 99 };
   assert.deepEqual(open(large()), { settings: reduced, isReduced: true });

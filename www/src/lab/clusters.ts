@@ -5,7 +5,7 @@ import type { Settings } from "./run.ts";
 /** What an acknowledged message survives, which depends on how many have it before its sender hears so. */
 export type Promised = "alone" | "flushed" | "copied" | "doubled" | "majority";
 
-const common: Settings = { topics: 1, consumers: 2 };
+const common: Settings = { topics: 1, consumers: 2, sync: 1 };
 
 export const CLUSTERS = {
   single: { ...common, brokers: 1 },
@@ -16,7 +16,7 @@ export const CLUSTERS = {
   orders: { ...common, brokers: 3, queues: 2, ordered: 1 },
   routes: { ...common, namesrvs: 3, brokers: 2 },
   // Without retries by the producer, only the bridge could cause a duplicate at the center.
-  edge: { ...common, brokers: 1, consumers: 1, retries: 0, ntp: 1, edges: 1, uplink: 64, uplink_latency: 40 },
+  edge: { topics: 1, brokers: 1, consumers: 1, retries: 0, ntp: 1, edges: 1, uplink: 64, uplink_latency: 40 },
 } as const satisfies Readonly<Record<string, Settings>>;
 
 export type ClusterName = keyof typeof CLUSTERS;

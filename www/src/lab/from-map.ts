@@ -14,7 +14,7 @@ export function formatTopology(settings: Settings): string {
 export function parseTopology(text: string): { readonly settings: Settings; readonly isReduced: boolean } | null {
   if (!/^([a-z_]+\.\d+(\.|$))+$/.test(text)) return null;
   const wanted = new Map([...text.matchAll(/(\w+)\.(\d+)/g)].map(([, name = "", value]) => [name, Number(value)]));
-  const fitted: Record<string, number> = { topics: 1 };
+  const fitted: Record<string, number> = { topics: 1, sync: 1 };
   for (const [name, [min, max]] of Object.entries(RANGES)) {
     const value = wanted.get(name);
     if (value !== undefined) fitted[name] = Math.max(min, Math.min(max, value));

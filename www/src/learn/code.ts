@@ -63,8 +63,8 @@ const client = await cluster.connect();`,
   },
   copies: {
     shell: "skylark cluster --preset sync",
-    javascript: `${connect}const { status } = await client.producer().send({ topic: "OrderTopic", body: "an order" });
-if (status !== "SEND_OK") console.log("stored on the master, but replication is unconfirmed:", status);`,
+    javascript: `${connect}// The send rejects unless the slave has the message too.
+await client.producer().send({ topic: "OrderTopic", body: "an order" });`,
     java: `SendResult sent = producer.send(message);
 if (sent.getSendStatus() != SendStatus.SEND_OK) System.out.println("stored on the master, but replication is unconfirmed");`,
   },

@@ -240,7 +240,7 @@ export const LESSONS = {
   },
   copies: {
     settings: { topics: 1, brokers: 1, slaves: 1, consumers: 1 },
-    syncSettings: { topics: 1, brokers: 1, slaves: 1, in_sync: 2, consumers: 1 },
+    syncSettings: { topics: 1, brokers: 1, slaves: 1, in_sync: 2, sync: 1, consumers: 1 },
     rate: 20,
     steps: [
       {

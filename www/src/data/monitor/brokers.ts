@@ -158,7 +158,7 @@ function replicaSet(
   }
   // Apache's broker does not report its role, and a slave does not know whether its master waits for it.
   const role = master?.info?.brokerRole;
-  const replicated = role === "SYNC_MASTER" ? "sync" : role === "ASYNC_MASTER" ? "async" : "unknown";
+  const replicated = role === "SYNC_MASTER" ? "sync" : role?.endsWith("SYNC_MASTER") ? "async" : "unknown";
   const reported = master?.replication?.mode ?? "none";
   return {
     mode: isRaft ? "raft" : reported !== "none" ? reported : nodes.length > 1 ? replicated : "none",

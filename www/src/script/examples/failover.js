@@ -16,7 +16,7 @@ const missing = new Set();
 async function send(count) {
   const sends = Array.from({ length: count }, async () => {
     const sent = await producer.send({ topic, body: "1" });
-    if (sent.status === "SEND_OK") missing.add(sent.messageId);
+    missing.add(sent.messageId);
     return sent.status;
   });
   const failure = (error) => `failed with ${error.name}`;
@@ -35,8 +35,8 @@ if (brokers.length === 1) console.log("killed the only broker");
 else console.log(`killed the ${target.role} of ${target.name}`);
 await send(50);
 
-// Only SEND_OK promises that a message is safe.
-// zh: 只有 SEND_OK 才承诺消息不会丢失。
+// Only a send that succeeded promises that a message is safe.
+// zh: 只有发送成功才承诺消息不会丢失。
 const acknowledged = missing.size;
 const reader = client.consumer(topic, {
   broadcast: true,

@@ -15,8 +15,7 @@ for (const { body, tag, price } of [
   { body: "melon", tag: "fruit", price: "12" },
 ]) {
   const message = { topic, body, tag, properties: { price } };
-  const { status } = await producer.send(message, { by: "till" });
-  if (status !== "SEND_OK") console.warn(status);
+  await producer.send(message, { by: "till" });
 }
 
 // The broker filters by tag, or by SQL on the properties.

@@ -4,10 +4,10 @@ const client = await connect("ws://127.0.0.1:9876/ws");
 const producer = client.producer({ group: "sender" });
 const message = { topic: "notes", body: "hello" };
 
-// Any status but SEND_OK means that the broker has the
-// message, but could not confirm its flush or replication.
-// zh: SEND_OK 以外的状态表示 Broker 已收到消息，
-// zh: 但未能确认刷盘或复制。
+// A send fails unless the broker has flushed the message,
+// and has replicated it as configured.
+// zh: 只有 Broker 已刷盘，并按配置完成复制，
+// zh: 发送才会成功。
 const { status } = await producer.send(message);
 console.log("synchronous:", status);
 

@@ -10,8 +10,7 @@ const producer = client.producer({ group: "shop" });
 for (const step of ["created", "paid", "shipped"]) {
   for (const key of ["order-1", "order-2", "order-3"]) {
     const message = { topic, body: `${key} ${step}` };
-    const { status } = await producer.send(message, { by: key });
-    if (status !== "SEND_OK") console.warn(status);
+    await producer.send(message, { by: key });
   }
 }
 

@@ -15,8 +15,7 @@ await shop.admin.createTopic(topic, {
 
 const producer = shop.producer({ group: "shop" });
 async function ship() {
-  const { status } = await producer.send({ topic, body: "box" });
-  if (status !== "SEND_OK") console.warn(status);
+  await producer.send({ topic, body: "box" });
 }
 setInterval(() => ship().catch(console.warn), 500);
 

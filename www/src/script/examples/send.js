@@ -9,8 +9,7 @@ await client.admin.createTopic(topic);
 const producer = client.producer({ group: "greeter" });
 async function greet() {
   const body = `Hello at ${new Date().toLocaleTimeString()}`;
-  const { status } = await producer.send({ topic, body });
-  if (status !== "SEND_OK") console.warn(status);
+  await producer.send({ topic, body });
 }
 setInterval(() => greet().catch(console.warn), 1000);
 

@@ -11,8 +11,7 @@ let balance = 100;
 for (const amount of [60, 70, 30]) {
   const message = { topic, body: `${amount}` };
   try {
-    await producer.transaction(message, ({ status }) => {
-      if (status !== "SEND_OK") console.warn(status);
+    await producer.transaction(message, () => {
       if (amount > balance) throw new Error("insufficient funds");
       balance -= amount;
     });

@@ -8,8 +8,7 @@ const producer = client.producer({ group: "signup" });
 const names = ["ann", "bo", "cy", "di", "ed", "flo", "gus"];
 const addresses = names.map((name) => `${name}@example.com`);
 for (const body of [...addresses, "no address"]) {
-  const { status } = await producer.send({ topic, body });
-  if (status !== "SEND_OK") console.warn(status);
+  await producer.send({ topic, body });
 }
 
 function sendEmail(job) {

@@ -17,7 +17,7 @@ import { createRefusal } from "../../ui/action.tsx";
 import { option, topicArgument } from "../../ui/cli-words.ts";
 import { CliEquivalent } from "../../ui/copy.tsx";
 import { Dialog } from "../../ui/dialog.tsx";
-import { Badge, ErrorNotice, Notice } from "../../ui/display.tsx";
+import { ErrorNotice, Notice } from "../../ui/display.tsx";
 import { Field } from "../../ui/form.tsx";
 import { common } from "../../ui/strings.ts";
 import { toast } from "../../ui/toast.tsx";
@@ -255,7 +255,7 @@ function SendResult(props: { readonly result: Result }): JSX.Element {
   );
   return (
     <Notice
-      tone={isComplete && last.status === "SEND_OK" ? "good" : "warn"}
+      tone={isComplete ? "good" : "warn"}
       title={isComplete ? s().sent(sent) : s().sentSome(sent, template.count)}
       actions={link}
       testid="send-result"
@@ -263,9 +263,6 @@ function SendResult(props: { readonly result: Result }): JSX.Element {
       <span class="mono" data-testid="send-id">
         {last.messageId}
       </span>{" "}
-      <Show when={last.status !== "SEND_OK"}>
-        <Badge tone="warn">{last.status}</Badge>
-      </Show>
       <Show when={isDelayed}>
         <p>{s().deliveredAt(f().moment(at + template.delayMs, at))}</p>
       </Show>
