@@ -153,6 +153,11 @@ test("invalid options are refused with their names, and leave the file unlocked"
   const broker = await closing(t, openBroker({ storage }));
   await assert.rejects(openBroker({ storage }), { codeName: "STORAGE_LOCKED" });
   assert.equal(statSync(storage).mode & 0o777, 0o600);
+  // Reading the file releases this process's POSIX locks on it.
+  readFileSync(storage);
+  const probe = `new (require("node:sqlite").DatabaseSync)(process.argv[1]).exec("BEGIN EXCLUSIVE")`;
+  const other = spawnSync(process.execPath, ["-e", probe, `${storage}-lock`], { encoding: "utf8" });
+  assert.match(other.stderr, /database is locked/);
   await broker.close();
   await assert.rejects(broker.connect(), /the broker is closed/);
 });

@@ -29,10 +29,17 @@ export async function openSqliteFile(path: string): Promise<SqliteStorage> {
   const fs = await builtin<FileSystem>("node:fs");
   const { dirname, resolve } = await builtin<Record<"dirname" | "resolve", (path: string) => string>>("node:path");
   let driver: Driver | undefined;
+  let lock: Driver | undefined;
   try {
     const file = resolve(path);
     fs.mkdirSync(dirname(file), { recursive: true });
     createPrivate(fs, file);
+    // A process loses its POSIX locks on a file when it closes any descriptor of it, as reading or copying the database
+    // does. An empty file that the application has no reason to open therefore has a second lock.
+    const lockPath = `${fs.realpathSync(file)}-lock`;
+    createPrivate(fs, lockPath);
+    lock = new Driver(lockPath);
+    lock.exec("PRAGMA journal_mode = MEMORY; BEGIN EXCLUSIVE");
     driver = new Driver(file);
     // In this locking mode, the connection keeps the lock of its first write. The operating system releases the lock.
     driver.exec("PRAGMA locking_mode = EXCLUSIVE; BEGIN EXCLUSIVE; COMMIT");
@@ -40,9 +47,10 @@ export async function openSqliteFile(path: string): Promise<SqliteStorage> {
     driver.exec(`PRAGMA fullfsync = ON; PRAGMA journal_size_limit = ${WAL_BYTES}`);
   } catch (cause) {
     driver?.close();
+    lock?.close();
     throw openError(path, cause);
   }
-  return SqliteStorage.open(new FileDatabase(resolve(path), driver, fs));
+  return SqliteStorage.open(new FileDatabase(resolve(path), driver, lock, fs));
 }
 
 /**

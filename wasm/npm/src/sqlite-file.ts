@@ -39,6 +39,7 @@ interface Statement {
 export interface FileSystem {
   mkdirSync(path: string, options: { recursive: true }): void;
   writeFileSync(path: string, data: string | Uint8Array, options: { flag: string; mode: number }): void;
+  realpathSync(path: string): string;
   statSync(path: string, options: { throwIfNoEntry: false }): { size: number } | undefined;
   statfsSync(path: string): { bsize: number; blocks: number; bfree: number; bavail: number };
 }
@@ -46,6 +47,8 @@ export interface FileSystem {
 export class FileDatabase implements Database {
   readonly name: string;
   readonly #driver: Driver;
+  /** The connection that locks the file with the suffix `-lock`. */
+  readonly #lock: Driver;
   readonly #fs: FileSystem;
   readonly #reservePath: string;
   readonly #statements = new Map<string, Statement>();
@@ -54,9 +57,10 @@ export class FileDatabase implements Database {
   #isReserveComplete = false;
   #eraseTimer: ReturnType<typeof setTimeout> | undefined;
 
-  constructor(path: string, driver: Driver, fs: FileSystem) {
+  constructor(path: string, driver: Driver, lock: Driver, fs: FileSystem) {
     this.name = path;
     this.#driver = driver;
+    this.#lock = lock;
     this.#fs = fs;
     this.#reservePath = `${path}-reserve`;
   }
@@ -183,6 +187,7 @@ export class FileDatabase implements Database {
     clearTimeout(this.#eraseTimer);
     for (const statement of this.#statements.values()) statement.finalize?.();
     this.#driver.close();
+    this.#lock.close();
   }
 }
 
