@@ -73,7 +73,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     command("topicRoute", "t topic!", "Show a topic's route: its brokers, queue counts and permissions", "-t orders", None),
     command("topicClusterList", "t topic!", "List the clusters that host a topic", "-t orders", None),
     command("topicStatus", "t topic!, s timestamp", "Show the minimum and maximum offset of each queue; with -s, also the offset at a given time", "-t orders", None),
-    command("updateTopic", "b brokerAddr, c clusterName, t topic!, r readQueueNums, w writeQueueNums, p perm, o order, u unit, s hasUnitSub, a attributes", "Create a topic or replace its configuration; omitted flags revert to their defaults. Requires -b or -c", "-c DefaultCluster -t orders -r 8 -w 8", None),
+    command("updateTopic", "b brokerAddr, c clusterName, t topic!, r readQueueNums, w writeQueueNums, p perm, o order, u unit, s hasUnitSub, a attributes", "Create or change a topic; omitted flags keep an existing topic's values. Requires -b or -c", "-c DefaultCluster -t orders -r 8 -w 8", None),
     command("updateTopicPerm", "b brokerAddr, c clusterName, t topic!, p perm!", "Set a topic's permission: 2 write-only, 4 read-only, 6 read-write", "-b 127.0.0.1:10911 -t orders -p 4", None),
     command("deleteTopic", "c clusterName!, t topic!", "Delete a topic and all its messages", "-c DefaultCluster -t orders", Some("topic")),
     command("statsAll", "a activeTopic?, t topic", "Show throughput, 24-hour message counts and consumer lag by topic and consumer group", "", None),

@@ -131,16 +131,12 @@ fn no_brokers(cluster: Option<&str>) -> CommandError {
     ))
 }
 
-/// Returns a warning if reducing a topic's read queues makes messages unreadable. `counts` holds the number of messages
-/// in each removed queue.
-pub fn unreadable_queues_warning(topic: &str, counts: impl Iterator<Item = u64>) -> Option<String> {
-    let counts: Vec<u64> = counts.filter(|messages| *messages > 0).collect();
-    let (queues, messages) = (pluralize(counts.len(), "queue"), pluralize(counts.iter().sum::<u64>(), "message"));
-    (!counts.is_empty()).then(|| {
+/// Returns a warning if a broker that removes read queues at once has made `messages` unreadable.
+pub fn unreadable_queues_warning(topic: &str, messages: u64) -> Option<String> {
+    (messages > 0).then(|| {
         format!(
-            "lowering the queue count of {topic} made {messages} in {queues} unreadable. If a consumer group still needs them, \
-             restore the queue count. To shrink a topic safely, first reduce only its write queues (skylark topic update \
-             --write-queues) and wait until consumers have drained the other queues"
+            "lowering the queue count of {topic} made {} unreadable; if a consumer group still needs them, restore the count",
+            pluralize(messages, "message")
         )
     })
 }

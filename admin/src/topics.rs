@@ -1,13 +1,14 @@
 //! Admin commands for topics.
 
 use serde_json::{Value, json};
-use skylark_core::ordered::OrdSet;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::TopicRoute;
 use skylark_core::wire::request::{Admin, Boundary, Namesrv, QueueRef, Request};
-use skylark_core::wire::types::TopicConfig;
+use skylark_core::wire::types::{TopicConfig, plain_config};
 
-use super::operator::{Cluster, TopicChange};
+use super::operator::topic::{DEFAULT_QUEUES, READ_WRITE, settings_of};
+use super::operator::{Broker, Cluster, TopicChange};
 use super::reads::route_request;
 use super::topic_attributes::RETENTION_ATTRIBUTES;
 use super::{CommandError, CommandOutput, Invocation, pluralize, unreadable_queues_warning};
@@ -105,32 +106,21 @@ pub(super) async fn status(cmd: &Invocation) -> Result<CommandOutput, CommandErr
 pub(super) async fn update(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let topic = cmd.require("topic")?;
     cmd.require_target()?;
-    let config = TopicConfig {
-        name: topic.to_owned(),
-        read_queues: cmd.parsed("readQueueNums", 8)?,
-        write_queues: cmd.parsed("writeQueueNums", 8)?,
-        perm: cmd.parsed("perm", 6)?,
-        sys_flag: i32::from(cmd.parsed("unit", false)?) | i32::from(cmd.parsed("hasUnitSub", false)?) << 1,
-        order: cmd.parsed("order", false)?,
-        filter_type: "SINGLE_TAG".to_owned(),
+    let flag = |name: &str| cmd.get(name).map(|_| cmd.parsed(name, false)).transpose();
+    let number = |name: &str| cmd.get(name).map(|_| cmd.parsed(name, 0)).transpose();
+    let change = TopicChange {
+        read_queues: number("readQueueNums")?,
+        write_queues: number("writeQueueNums")?,
+        perm: number("perm")?,
+        order: flag("order")?,
         attributes: cmd.attributes()?,
     };
-    apply_config(cmd, config).await
-}
-
-async fn apply_config(cmd: &Invocation, config: TopicConfig) -> Result<CommandOutput, CommandError> {
-    let ((masters, absent), mut unreadable) = (cmd.masters_and_absent().await?, Vec::new());
-    let change = TopicChange {
-        read_queues: Some(config.read_queues),
-        write_queues: Some(config.write_queues),
-        perm: Some(config.perm),
-        order: Some(config.order),
-        attributes: config.attributes.clone(),
-    };
+    let sys_flags = [(1, flag("unit")?), (2, flag("hasUnitSub")?)];
+    let (masters, absent) = cmd.masters_and_absent().await?;
     if change.attributes.iter().any(|(name, _)| RETENTION_ATTRIBUTES.contains(&&**name))
         && let Ok(cluster) = Cluster::discover(cmd.without_notes(), &[], None).await
     {
-        let mut plan = cluster.plan_topic_change(&config.name, &change, false).await;
+        let mut plan = cluster.plan_topic_change(topic, &change, false).await;
         for update in plan.iter_mut().filter(|it| masters.iter().all(|(_, address)| *address != it.broker.address)) {
             update.before = None;
         }
@@ -138,25 +128,56 @@ async fn apply_config(cmd: &Invocation, config: TopicConfig) -> Result<CommandOu
             cmd.note(shortening.describe(false));
         }
     }
-    for (_, address) in &masters {
-        // A user who may update a topic may lack the permission to read its stats.
-        if let Ok(stats) = cmd.topic_stats(address, &config.name).await {
-            let removed = stats.queues.iter().filter(|(queue, _)| queue.queue_id >= config.read_queues);
-            unreadable.extend(removed.map(|(_, range)| range.max.saturating_sub(range.min).max(0) as u64));
+    let cluster = Cluster::with_brokers(cmd.without_notes(), Vec::new());
+    let mut targets = Vec::new();
+    for (name, address) in masters {
+        let broker = Broker { name, address };
+        targets.push((cluster.visible_config(&broker, topic).await?, broker));
+    }
+    // A broker without the topic starts with the settings of another.
+    let template = targets.iter().find_map(|(before, _)| before.clone()).unwrap_or_else(|| {
+        let queues = change.read_queues.map_or(DEFAULT_QUEUES, |read| read.min(DEFAULT_QUEUES));
+        plain_config(topic, queues, READ_WRITE)
+    });
+    let (mut unreadable, mut results) = (0, OrdMap::<_, usize>::new());
+    for (before, broker) in &targets {
+        let mut config = updated_config(before.as_ref().unwrap_or(&template), &change);
+        for (bit, is_set) in sys_flags {
+            config.sys_flag =
+                is_set.map_or(config.sys_flag, |is_set| config.sys_flag & !bit | (bit * i32::from(is_set)));
         }
-        cmd.send_change(address, &Request::UpdateTopic { config: config.clone() }).await?;
+        let removed = config.read_queues..before.as_ref().map_or(0, |before| before.read_queues);
+        // A user who may update a topic may lack the permission to read its stats.
+        if !removed.is_empty()
+            && let Ok(queues) = cluster.topic_queues(broker, topic).await
+        {
+            unreadable += cluster.count_unreadable(broker, topic, &queues, removed).await;
+        }
+        *results.entry((config.read_queues, config.write_queues, config.perm)).or_default() += 1;
+        cmd.send_change(&broker.address, &Request::UpdateTopic { config }).await?;
     }
-    if let Some(line) = unreadable_queues_warning(&config.name, unreadable.into_iter()) {
-        cmd.note(line);
+    for note in cluster.take_notes().into_iter().chain(unreadable_queues_warning(topic, unreadable)) {
+        cmd.note(note);
     }
-    let (read, write) = (config.read_queues, config.write_queues);
-    extend_to_absent(cmd, &absent, &config.name, &change, true).await;
-    let (name, perm) = (&config.name, config.perm);
-    Ok(CommandOutput::Done(format!(
-        "topic {name} now has {read} read and {} (permission {perm}) on {}",
-        pluralize(write, "write queue"),
-        pluralize(masters.len(), "broker")
-    )))
+    extend_to_absent(cmd, &absent, topic, &change, true).await;
+    let describe = |((read, write, perm), brokers): ((i32, i32, i32), usize)| {
+        let (write, brokers) = (pluralize(write, "write queue"), pluralize(brokers, "broker"));
+        format!("{read} read and {write} (permission {perm}) on {brokers}")
+    };
+    let results: Vec<_> = results.into_iter().map(describe).collect();
+    Ok(CommandOutput::Done(format!("topic {topic} now has {}", results.join(", and "))))
+}
+
+/// Returns the request that applies `change` to a topic's settings.
+fn updated_config(before: &TopicConfig, change: &TopicChange) -> TopicConfig {
+    let after = change.apply(before);
+    TopicConfig {
+        // Consumers must be able to read added write queues.
+        read_queues: change.read_queues.unwrap_or(after.read_queues.max(change.write_queues.unwrap_or(0))),
+        perm: change.perm.unwrap_or(before.perm),
+        attributes: change.attributes.clone(),
+        ..after
+    }
 }
 
 pub(super) async fn update_perm(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
@@ -164,7 +185,7 @@ pub(super) async fn update_perm(cmd: &Invocation) -> Result<CommandOutput, Comma
     let ((masters, absent), mut changed) = (cmd.masters_and_absent().await?, 0);
     for (_, address) in masters {
         if let Some(config) = cmd.topic_configs(&address).await?.into_iter().find(|config| config.name == topic) {
-            let config = TopicConfig { perm, ..config };
+            let config = TopicConfig { perm, ..settings_of(config) };
             cmd.send_change(&address, &Request::UpdateTopic { config }).await?;
             changed += 1;
         }

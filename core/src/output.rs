@@ -220,15 +220,6 @@ pub enum ServerEvent {
     },
     /// A broker has stored lite messages of a parent whose readers use another broker.
     LiteHomeBypassed { topic: String, broker: String, home: String },
-    /// A topic's read queue count was reduced, and the excluded queues contain messages that no consumer group has
-    /// read.
-    QueuesUnreadable {
-        topic: String,
-        /// The new number of read queues.
-        queues: i32,
-        /// The number of unread messages in the queues that consumers can no longer read.
-        messages: u64,
-    },
     /// A topic's retention was shortened. The messages beyond it remain recoverable for a day.
     RetentionShortened { topic: String },
     /// Retention may now delete the messages beyond a topic's shortened retention.

@@ -53,24 +53,21 @@ test("a command shows its CLI equivalent, has a dry run, and reports a missing f
   await page.getByRole("heading", { name: "updateTopic", exact: true }).waitFor();
 });
 
-test("a command that would reset an existing object's settings warns, links to its page and needs confirmation", async () => {
+test("updateTopic keeps omitted settings, and a command that would reset them warns and needs confirmation", async () => {
   await client.admin.createTopic("wide", { readQueues: 16, writeQueues: 16 });
   await open("updateTopic", { topic: "wide", perm: "6" });
-  assert.match(await page.getByTestId("replaces").innerText(), /leave empty reverts to its default/);
   await run();
-  assert.match(await dialog.innerText(), /revert to their defaults:\s+readQueueNums, writeQueueNums, order/);
-  const link = dialog.getByRole("link", { name: "Edit the settings of wide" });
-  assert.equal(await link.getAttribute("href"), "#place=topics&topic=wide&tab=settings");
-  await assertAccessible(page, "confirmation");
-  await dialog.getByRole("button", { name: "Cancel" }).click();
+  await result.waitFor();
   assert.equal((await client.admin.topicStats("wide")).length, 16);
 
   await open("updateSubGroup", { groupName: "billing", retryMaxTimes: "3" });
+  assert.match(await page.getByTestId("replaces").innerText(), /leave empty reverts to its default/);
   await run();
   await result.waitFor();
   await flag("retryMaxTimes").fill("");
   await run();
   assert.match(await dialog.innerText(), /Replace the configuration of billing\?.*retryMaxTimes/s);
+  await assertAccessible(page, "confirmation");
   await submitDialog(page);
   await result.waitFor();
 });

@@ -1,5 +1,5 @@
 // A program with an outbox in a SQLite file. It saves the given messages, prints "saved", and ends when all are sent.
-// With the option `erase`, it erases the outbox instead of waiting.
+// With the option `erase`, it erases the outbox instead of waiting. With `discard`, it first discards refused messages.
 
 import process from "node:process";
 
@@ -8,7 +8,7 @@ const {
   urls,
   storage,
   messages,
-  options: { erase, ...options },
+  options: { erase, discard, ...options },
 } = JSON.parse(process.argv[2]);
 const { connect } = await import(entry);
 let onEmpty = () => undefined;
@@ -22,6 +22,10 @@ const client = await connect(urls[0], { outbox: { storage }, resolve: () => urls
 const empty = new Promise((resolve) => {
   onEmpty = resolve;
 });
+for (const { id, message, error } of discard ? await client.outbox.list() : []) {
+  await client.outbox.discard(id);
+  process.stdout.write(`discarded ${new TextDecoder().decode(message.body)}: ${error.message}\n`);
+}
 const hasWork = client.outbox.size > 0 || messages.length > 0;
 const producer = client.producer();
 await Promise.all(

@@ -140,3 +140,13 @@ test("erase deletes the pending messages", async (t) => {
   assert.equal(await start([{ topic: "erased", body: "new" }]).exited, 0);
   assert.deepEqual(await storedBodies(), ["new"]);
 });
+
+test("a refused message stays until it is discarded, and later messages pass it", async (t) => {
+  const { network, start, storedBodies } = await setUp(t, "refusals");
+  network.isUp = true;
+  const tooLate = { topic: "refusals", body: "refused", by: "key", properties: { TIMER_DELAY_SEC: "999999999" } };
+  assert.equal(await start([tooLate, { topic: "refusals", body: "later", by: "key" }]).exited, 0);
+  assert.deepEqual(await storedBodies(), ["later"]);
+  assert.match(await start([], { discard: true }).line, /^discarded refused: .*timer/i);
+  assert.equal(await start([], { discard: true }).line, "saved");
+});

@@ -66,11 +66,17 @@ test("a message that is sent without a network is kept, and stored when there is
   assert.equal(await stored, "SEND_OK", "the other tab has sent it");
   const isEmpty = () => client.outbox.size === 0 && client.outbox.oldest === undefined;
   await waitFor("an empty outbox", () => second.evaluate(isEmpty));
-  // No broker takes so large a message, today or later.
-  await second.evaluate(() => producer.send({ topic: "kept", body: new Uint8Array(5 << 20), keys: "large" }, { until: "kept" }));
+  const large = () => producer.send({ topic: "kept", body: new Uint8Array(5 << 20) }, { until: "kept" }).catch(({ name }) => name);
+  assert.equal(await second.evaluate(large), "UsageError", "the client can never send it");
+  // Only the broker knows that this delay is too long.
+  await second.evaluate(() => producer.send({ topic: "kept", body: "late", keys: "far", deliverAt: new Date(Date.now() + 1e11) }, { until: "kept" }));
   const refused = await waitFor("the refusal", () => first.evaluate(() => events.find(({ kind }) => kind === "refused")));
-  assert.deepEqual([refused.message.keys, refused.message.topic], [["large"], "kept"]);
+  assert.deepEqual([refused.message.keys, refused.message.topic], [["far"], "kept"]);
   await waitFor("an empty outbox", () => second.evaluate(isEmpty));
+  const listRefused = async () => (await client.outbox.list()).map(({ id, message }) => [id, message.keys]);
+  assert.deepEqual(await second.evaluate(listRefused), [[refused.id, ["far"]]]);
+  await second.evaluate((id) => client.outbox.discard(id), refused.id);
+  assert.deepEqual(await first.evaluate(listRefused), []);
 });
 
 test("messages of tabs that are killed repeatedly arrive once, in order for each key", async (test) => {

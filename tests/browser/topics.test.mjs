@@ -118,80 +118,27 @@ test("brokers with different settings keep them, except for the edited one", asy
   );
 });
 
-test("removing queues at once states the unreadable messages and needs the topic's name", async () => {
+test("removed queues stay readable until their messages are consumed", async () => {
   await createTopic(cluster, "cut", 4);
+  await createGroup("cutters", "cut");
   await sendAll(client, "cut", numbered(16));
   await openDialog("cut", "edit");
   await dialog.getByTestId("queues").fill("1");
-  assert.match(
-    await dialog.getByTestId("consequence").innerText(),
-    /12 messages will become unreadable.*6 read queues/s,
-  );
-  assert.equal(await dialog.getByTestId("drain").isChecked(), true);
-  await dialog.getByTestId("immediate").check();
-  await dialog.getByTestId("submit").click();
-  await hasText(dialog.getByTestId("error"), "type cut");
-  assert.deepEqual(await queueCounts("cut"), [
-    [4, 4],
-    [4, 4],
-  ]);
-  await dialog.getByTestId("confirm").fill("cut");
+  await hasText(dialog.getByTestId("consequence"), "stay readable until their messages are consumed");
   await submitDialog(page);
   assert.deepEqual(await queueCounts("cut"), [
     [1, 1],
     [1, 1],
   ]);
-  assert.equal((await stored("cut")).length, 4);
-});
+  assert.equal((await stored("cut")).length, 16);
 
-test("draining removes queues only after producers have moved and every message is consumed", async () => {
-  await createTopic(cluster, "drained", 4);
-  await createGroup("drainers", "drained");
-  await sendAll(client, "drained", numbered(16));
-  const own = await openConsole(browser, server, { place: "topics", topic: "drained", action: "edit" });
-  const field = (id) => own.page.getByRole("dialog").getByTestId(id);
-  const begin = async (id) => {
-    await field(id).fill("2");
-    await field("confirm").fill("drained");
-    await field("submit").click();
-  };
-  await begin("queues");
-  await hasText(field("drain-status"), /refresh their routes.*drainers \(8\)/s);
-  await own.page.getByRole("button", { name: "Cancel" }).click();
-  await hasText(own.page.getByTestId("toasts"), "keeps its read queues");
-  assert.deepEqual(await queueCounts("drained"), [
-    [4, 2],
-    [4, 2],
-  ]);
-
-  await own.page.getByTestId("edit").click();
-  await begin("readQueues");
-  await hasText(field("drain-status"), "drainers (8)");
-  // This producer still has the old route. It is the last one, so the test can skip the wait for route refreshes.
-  await client
-    .producer()
-    .send({ topic: "drained", body: "late" }, { queue: { topic: "drained", broker: "broker-a", id: 3 } });
-  await own.page.evaluate(() => {
-    const now = performance.now.bind(performance);
-    performance.now = () => now() + 31_000;
-  });
-  await field("drain-status").filter({ hasText: "drainers (9)", hasNotText: "routes" }).waitFor();
-  assert.deepEqual(await queueCounts("drained"), [
-    [4, 2],
-    [4, 2],
-  ]);
   const consumed = new Set();
-  const consumer = client.consumer("drained", { group: "drainers" });
+  const consumer = client.consumer("cut", { group: "cutters" });
   const running = consumer.run((message) => void consumed.add(message.text()));
-  await waitFor("all messages", () => consumed.size === 17);
+  await waitFor("all messages", () => consumed.size === 16);
   await consumer.close();
   await running;
-  await own.page.getByRole("dialog").waitFor({ state: "detached" });
-  assert.deepEqual(await queueCounts("drained"), [
-    [2, 2],
-    [2, 2],
-  ]);
-  await own.close();
+  await waitFor("the removal", async () => (await operator.describeTopic("cut")).queues.length === 2);
 });
 
 test("a topic's page shows its queues and groups, and deleting it states what is lost", async () => {

@@ -177,11 +177,19 @@ fn commands_warn_about_side_effects() {
     run_ok(&["topic", "create", "T", "--queues", "4"]);
     run_ok(&["produce", "T", "1", "2", "3", "4"]);
     assert_eq!(run_ok(&["topic", "create", "T", "--queues", "4"]).1, "", "no warning when no queue becomes unreadable");
-    let (_, warning) = run_ok(&["topic", "create", "T", "--queues", "1"]);
-    assert!(warning.contains("queue count of T made 3 messages in 3 queues unreadable"), "{warning}");
+    let (_, note) = run_ok(&["topic", "create", "T", "--queues", "1"]);
+    assert!(note.contains("the removed queues of topic T stay readable"), "{note}");
     run_ok(&["topic", "create", "T", "--queues", "4"]);
-    let (_, warning) = run_ok(&["admin", "updateTopic", "-c", "DefaultCluster", "-t", "T", "-r", "2", "-w", "2"]);
-    assert!(warning.contains("queue count of T made 2 messages in 2 queues unreadable"), "{warning}");
+    let update =
+        |flags: &[&str]| run_ok(&[&["admin", "updateTopic", "-c", "DefaultCluster", "-t", "T"], flags].concat());
+    let (_, note) = update(&["-r", "2", "-w", "2"]);
+    assert!(note.contains("the removed queues of topic T stay readable"), "{note}");
+    let (done, _) = update(&["-p", "4"]);
+    assert!(done.contains("2 read and 2 write queues (permission 4)"), "{done}");
+    let (done, _) = update(&["-w", "3"]);
+    assert!(done.contains("3 read and 3 write queues (permission 4)"), "{done}");
+    let (bodies, _) = run_ok(&["consume", "T", "--from", "earliest", "--count", "4"]);
+    assert_eq!(bodies.lines().count(), 4, "{bodies}");
 
     run_ok(&["admin", "updateSubGroup", "-c", "DefaultCluster", "-g", "G"]);
     let (deleted, _) = run_ok(&["admin", "deleteSubGroup", "-c", "DefaultCluster", "-g", "G", "--yes"]);

@@ -166,14 +166,13 @@ pub fn check_topics(cli: Cli<'_>) {
     assert!(has_row(&described, "broker-a 15 0 1 1"), "{described}");
     assert_eq!(cli.json("topic stats stock")[15]["max"], 1);
 
-    let shrink = format!("removes {} read queues with 1 message", 12 * cli.brokers);
-    cli.fails("topic update stock --queues 4", 2, &shrink);
     cli.fails("topic update stock --read-queues 4 --yes", 2, "16 write queues but only 4 read queues");
     cli.fails("topic update stock", 2, "no setting given");
     cli.fails("topic update typo --perm r", 1, "topic typo not found");
-    assert_eq!(cli.json("topic update stock --queues 4 --dry-run")["brokers"][0]["unreadableMessages"], 1);
+    assert_eq!(cli.json("topic update stock --queues 4 --dry-run")["brokers"][0]["unreadableMessages"], 0);
     assert_eq!(cli.json("topic update stock --write-queues 4")["brokers"][0]["before"]["readQueues"], 16);
-    cli.text("topic update stock --queues 2 --attribute message.type= --yes");
+    cli.text("topic update stock --queues 2 --attribute message.type=");
+    assert_eq!(cli.json("topic stats stock")[15]["max"], 1, "the unread message keeps its queue");
     let config = &cli.json("topic describe stock")["brokers"][0];
     assert_eq!((&config["readQueues"], &config["order"], &config["attributes"]), (&json!(2), &json!(true), &json!({})));
 

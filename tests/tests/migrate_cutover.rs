@@ -7,13 +7,25 @@ use crate::cli_migrate::{TIMEOUT, send, with_servers};
 
 const GET_BROKER_RUNTIME_INFO: i32 = 28;
 const GET_TOPIC_CONFIG: i32 = 351;
+const UPDATE_AND_CREATE_TOPIC: i32 = 17;
 const UPDATE_AND_GET_GROUP_FORBIDDEN: i32 = 353;
 
 #[test]
 fn only_unconsumed_messages_in_removed_queues_fail_the_cutover() {
     with_servers(|migration, old, new| {
         for topic in ["consumed", "unread"] {
-            old.create_topic(topic, 4);
+            // Skylark's broker would keep a readable queue with unconsumed messages.
+            old.create_topic(topic, 2);
+            let more_writes = [
+                ("topic", topic),
+                ("defaultTopic", "TBW102"),
+                ("readQueueNums", "2"),
+                ("writeQueueNums", "4"),
+                ("perm", "6"),
+                ("topicFilterType", "SINGLE_TAG"),
+                ("order", "false"),
+            ];
+            old.connect().call_ok(UPDATE_AND_CREATE_TOPIC, &more_writes);
             send(&old.broker, topic, 0, "", 1);
             send(&old.broker, topic, 3, "", 5);
             old.connect().commit("billing", topic, 3, if topic == "consumed" { 5 } else { 2 });

@@ -69,7 +69,9 @@ fn open_transactions_survive_store_migration() {
     let (succeeded, reports) = java.start(tmp.path(), &arguments).finish();
     assert!(succeeded, "{reports:?}");
 
-    let server = Server::start(&tmp, &Options::default().with(&SHORT_TIMEOUTS));
+    // With no checks to make, the broker discards every transaction that it finds open.
+    let no_checks = [&SHORT_TIMEOUTS[..5], &["0"]].concat();
+    let server = Server::start(&tmp, &Options::default().with(&no_checks));
     let mut namesrv = Connection::connect(&server.namesrv).expect("a connection to the NameServer");
     let mut conn = server.connect().allow_missing_crc();
     let mut bodies = |topic: &str| -> BTreeSet<String> {

@@ -28,6 +28,8 @@ extern "C" {
     #[wasm_bindgen(method, getter)]
     fn perm(this: &JsAdminRequest) -> i32;
     #[wasm_bindgen(method, getter)]
+    fn order(this: &JsAdminRequest) -> bool;
+    #[wasm_bindgen(method, getter)]
     fn key(this: &JsAdminRequest) -> String;
     #[wasm_bindgen(method, getter)]
     fn unique(this: &JsAdminRequest) -> bool;
@@ -85,7 +87,7 @@ pub(crate) fn request(request: &JsAdminRequest) -> AdminRequest {
         "recall" => AdminRequest::Recall { topic: topic(), broker: broker(), handle: request.key() },
         _ => {
             let config = plain_config(&topic(), request.read_queues(), request.perm());
-            let config = TopicConfig { write_queues: request.write_queues(), ..config };
+            let config = TopicConfig { write_queues: request.write_queues(), order: request.order(), ..config };
             AdminRequest::CreateTopic { config, broker: request.broker() }
         }
     }

@@ -18,6 +18,7 @@ pub mod servers;
 pub mod survey;
 #[cfg(test)]
 mod tests;
+mod undelivered;
 
 use self::replication::RaftGroup;
 use self::servers::{check_broker, check_clusters, check_namesrvs};

@@ -203,6 +203,7 @@ pub(super) fn check_broker(set: &ReplicaSet, broker: &Broker, problems: &mut Vec
     }
     if broker.is_master() {
         problems.extend(history_warnings(&server, address, details));
+        problems.extend(super::undelivered::warnings(&server, address, details));
     }
     let (key, effect, remedy) = STORE_PLUGIN;
     if details.version().is_some_and(|version| version.starts_with("Skylark"))

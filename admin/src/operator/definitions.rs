@@ -1,6 +1,6 @@
 //! Parses the JSON file of `skylark apply`, which defines topics, consumer groups and users.
 //!
-//! Invariant: an unknown field is an error, because ignoring a misspelled restriction would grant too much.
+//! Invariant: an unknown or repeated field is an error, because ignoring a restriction would grant too much.
 
 use serde_json::{Value, json};
 use skylark_core::auth::Users;
@@ -8,6 +8,7 @@ use skylark_core::text_encoding::{decode_text, escape_line};
 use skylark_core::wire::names::is_name_char;
 
 use super::normalize_resource;
+use super::unique_keys::UniqueKeys;
 use super::user::ACTIONS;
 use crate::CommandError;
 use crate::topic_attributes::{MESSAGE_TYPES, named_attributes, parse_minutes, parse_retention, parse_retention_size};
@@ -51,8 +52,11 @@ impl Definitions {
     /// Parses a file's contents, and reads the passwords from `variables`.
     pub fn parse(bytes: &[u8], variables: Variables<'_>) -> std::result::Result<Self, CommandError> {
         let parse = || -> Result<Self> {
-            let value: Value = serde_json::from_slice(decode_text(bytes).as_bytes())
+            let text = decode_text(bytes);
+            let value: Value = serde_json::from_slice(text.as_bytes())
                 .map_err(|error| format!("{error}; use JSON without comments or trailing commas"))?;
+            serde_json::from_slice::<UniqueKeys>(text.as_bytes())
+                .map_err(|error| format!("{error}; merge the two entries"))?;
             let root = Field { path: String::new(), name: "", value: &value };
             let [topics, groups, users] = root.fields(["topics", "groups", "users"])?;
             Ok(Self {

@@ -28,7 +28,8 @@ mod retention;
 mod servers;
 mod shortening;
 mod storage;
-mod topic;
+pub(crate) mod topic;
+mod unique_keys;
 mod user;
 
 use std::cell::RefCell;

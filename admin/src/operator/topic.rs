@@ -1,11 +1,15 @@
 //! Reads and changes topics. Each broker has its own configuration of a topic, so a change is computed per broker.
 
+use std::ops::Range;
+
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::topic_attributes::TopicPolicy;
 use skylark_core::wire::body::catalog::{Kind, Text};
 use skylark_core::wire::body::placement::{LITE_SINCE, WRITE, is_absent, is_state_attribute, lite_broker, master_of};
-use skylark_core::wire::body::transfer::history_queues;
-use skylark_core::wire::body::{BrokerData, QueueStats, TopicRoute, TopicStats, topic_configs, topic_groups};
+use skylark_core::wire::body::transfer::{history_queues, requested_queues};
+use skylark_core::wire::body::{
+    BrokerData, KeyValues, QueueStats, TopicRoute, TopicStats, topic_configs, topic_groups,
+};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::BROKER_ONLY;
 use skylark_core::wire::request::{Admin, Request};
@@ -18,8 +22,8 @@ use super::{
 use crate::CommandError;
 
 /// The read and write bits of a topic's permission.
-pub(super) const READ_WRITE: i32 = 6;
-const DEFAULT_QUEUES: i32 = 8;
+pub(crate) const READ_WRITE: i32 = 6;
+pub(crate) const DEFAULT_QUEUES: i32 = 8;
 
 /// A topic on one broker.
 #[derive(Clone, Debug)]
@@ -49,8 +53,8 @@ pub struct TopicUpdate {
     /// `None` if the broker does not have the topic yet.
     pub before: Option<TopicConfig>,
     pub after: TopicConfig,
-    /// The number of messages in each read queue that the change removes.
-    pub removed_queues: Vec<u64>,
+    /// The number of messages that the change makes unreadable. It is 0 on a broker that keeps removed queues readable.
+    pub unreadable_messages: u64,
 }
 
 impl TopicChange {
@@ -71,8 +75,9 @@ pub(super) fn is_lite(config: &TopicConfig) -> bool {
     config.attributes.iter().any(|(name, value)| name == "message.type" && value == "LITE")
 }
 
-/// Removes the attributes that record state, which are not settings.
-pub(super) fn settings_of(mut config: TopicConfig) -> TopicConfig {
+/// Returns the settings that an operator has requested, without the attributes and queues that record a broker's state.
+pub(crate) fn settings_of(mut config: TopicConfig) -> TopicConfig {
+    config.read_queues = requested_queues(&config);
     config.attributes.retain(|(name, value)| !is_state_attribute(name, value));
     config
 }
@@ -132,17 +137,15 @@ impl Cluster {
     /// A topic of type LITE is created on one broker only, and is never added to another.
     pub async fn plan_topic_change(&self, topic: &str, change: &TopicChange, create: bool) -> Vec<TopicUpdate> {
         let updates = self.on_each(async |broker| {
-            let before = match self.topic_config(broker, topic).await {
-                Err(CommandError::Refused(Code::NO_PERMISSION, _)) if create => self.routed_config(broker, topic).await,
-                result => result?,
-            };
+            let before =
+                if create { self.visible_config(broker, topic).await } else { self.topic_config(broker, topic).await }?;
             if before.is_none() && !create {
                 return Ok(None);
             }
             let mut after =
                 change.apply(&before.clone().unwrap_or_else(|| plain_config(topic, DEFAULT_QUEUES, READ_WRITE)));
             let mut removed = after.read_queues..before.as_ref().map_or(0, |before| before.read_queues);
-            let mut removed_queues = Vec::new();
+            let mut unreadable_messages = 0;
             if !removed.is_empty() {
                 let queues = match self.topic_queues(broker, topic).await {
                     Err(CommandError::Refused(Code::NO_PERMISSION, _)) if create => Vec::new(),
@@ -157,10 +160,9 @@ impl Cluster {
                     ));
                     (after.read_queues, removed.start) = (count, count);
                 }
-                let queues = queues.iter().filter(|(id, _)| removed.contains(id));
-                removed_queues.extend(queues.map(|(_, stats)| (stats.max - stats.min).max(0) as u64));
+                unreadable_messages = self.count_unreadable(broker, topic, &queues, removed).await;
             }
-            Ok(Some(TopicUpdate { broker: broker.clone(), before, after, removed_queues }))
+            Ok(Some(TopicUpdate { broker: broker.clone(), before, after, unreadable_messages }))
         });
         let mut updates: Vec<_> = updates.await.into_iter().filter_map(|(_, update)| update).collect();
         if updates.iter().any(|update| update.before.is_none())
@@ -175,6 +177,28 @@ impl Cluster {
         }
         self.plan_for_absent(topic, change, create, &mut updates).await;
         updates
+    }
+
+    /// Returns the number of messages that become unreadable if a broker loses the read queues `removed`. Apache's broker
+    /// and Skylark 0.2 remove them at once.
+    pub(crate) async fn count_unreadable(
+        &self,
+        broker: &Broker,
+        topic: &str,
+        queues: &[(i32, QueueStats)],
+        removed: Range<i32>,
+    ) -> u64 {
+        let queues = queues.iter().filter(|(id, _)| removed.contains(id));
+        let messages = queues.map(|(_, stats)| (stats.max - stats.min).max(0) as u64).sum();
+        if messages == 0 {
+            return 0;
+        }
+        let info = self.request(broker, &Request::BrokerInfo).await.and_then(|it| Ok(KeyValues::decode(&it.body)?));
+        if !info.is_ok_and(|info| info.entries.iter().any(|(key, _)| key == "keepsRemovedQueues")) {
+            return messages;
+        }
+        self.note_once(format!("note: the removed queues of topic {topic} stay readable until they are consumed"));
+        0
     }
 
     /// Returns the number of read queues that a broker keeps because they have moved history.
@@ -259,7 +283,7 @@ impl Cluster {
             if after.read_queues < before.read_queues {
                 refuse(&broker.name, "it is down, so the messages in the removed queues cannot be counted; start it");
             } else if view.owner_address().is_ok() {
-                updates.push(TopicUpdate { broker, before: Some(before), after, removed_queues: Vec::new() });
+                updates.push(TopicUpdate { broker, before: Some(before), after, unreadable_messages: 0 });
             } else if after != before {
                 self.record(CATALOG, view.owner_address());
             }
@@ -301,6 +325,14 @@ impl Cluster {
 
     pub(super) async fn topic_config(&self, broker: &Broker, topic: &str) -> Result<Option<TopicConfig>> {
         Ok(self.stored_topic_config(broker, topic).await?.map(settings_of))
+    }
+
+    /// Like [`Self::topic_config`], but falls back to the route if this user may not read the configuration.
+    pub(crate) async fn visible_config(&self, broker: &Broker, topic: &str) -> Result<Option<TopicConfig>> {
+        match self.topic_config(broker, topic).await {
+            Err(CommandError::Refused(Code::NO_PERMISSION, _)) => Ok(self.routed_config(broker, topic).await),
+            result => result,
+        }
     }
 
     /// Like [`Self::topic_config`], but includes the attributes that record the broker's state.

@@ -74,13 +74,6 @@ pub(super) fn log_event(event: &ServerEvent) {
             %topic,
             "deleting messages that a shortened retention had left recoverable, because sends need their space"
         ),
-        ServerEvent::QueuesUnreadable { topic, queues, messages } => warn!(
-            %topic,
-            queues,
-            messages,
-            "readQueueNums was reduced, leaving unconsumed messages in queues that are no longer readable; \
-             raise readQueueNums again until they are consumed"
-        ),
         ServerEvent::GroupRefused { client, reason } => {
             warn!(?client, why = %reason, "rejected a consumer group, or could not create its retry topic");
         }

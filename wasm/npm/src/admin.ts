@@ -7,6 +7,7 @@ import { UsageError } from "./errors.js";
 import { loggable } from "./message.js";
 import { ADMIN_OPTIONS, QUERY_OPTIONS, TOPIC_OPTIONS } from "./option-names.js";
 import type { Parcel } from "./parcel.js";
+import { topicRequests } from "./topic-options.js";
 import type { AdminRequest } from "./wasm/client.js";
 import type {
   Admin, AskOptions, BrokerRef, ClusterInfo, GroupMembers, Message, QueryOptions, QueueProgress, QueueRef, QueueStats, TopicConfig, TopicOptions, TopicRoute,
@@ -54,9 +55,10 @@ export class WasmAdmin implements Admin {
       }));
   }
 
-  createTopic(topic: string, options: TopicOptions = {}): Promise<void> {
-    const { readQueues = 8, writeQueues = 8, perm = 6, broker } = options;
-    return this.#ask(options, { op: "createTopic", topic, readQueues, writeQueues, perm, broker }, () => undefined);
+  async createTopic(topic: string, options: TopicOptions = {}): Promise<void> {
+    warnUnknown("admin.createTopic", options, TOPIC_OPTIONS);
+    const requests = await topicRequests(this, topic, options);
+    await Promise.all(requests.map((request) => this.#ask({ signal: options.signal }, { op: "createTopic", topic, ...request }, () => undefined)));
   }
 
   consumeStats(group: string, topic?: string, options?: AskOptions): Promise<readonly QueueProgress[]> {
@@ -86,7 +88,7 @@ export class WasmAdmin implements Admin {
   }
 
   async #ask<T>(options: AskOptions | undefined, request: AdminRequest, read: Read<T>): Promise<T> {
-    const known = request.op === "createTopic" ? TOPIC_OPTIONS : request.op === "queryMessages" ? QUERY_OPTIONS : ADMIN_OPTIONS;
+    const known = request.op === "queryMessages" ? QUERY_OPTIONS : ADMIN_OPTIONS;
     warnUnknown(`admin.${request.op}`, options, known);
     return this.#client.ask(checked(request), options?.signal, read);
   }

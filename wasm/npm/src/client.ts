@@ -520,7 +520,7 @@ function nameOf({ topic, broker, id }: QueueRef): string {
 }
 
 /** Runs a command of the module, whose refusals are Failures. */
-function guard<T>(command: () => T): T {
+export function guard<T>(command: () => T): T {
   try {
     return command();
   } catch (error) {

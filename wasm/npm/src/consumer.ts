@@ -1,5 +1,5 @@
 // Messages of one subscription as an async iterator, or for a handler. Asking for the next message acknowledges those handed out
-// before it, unless they were settled or held. How many may wait here, which queues are read and what is committed is the core's affair.
+// before it, unless they were settled or held, or a stream asks. How many may wait here, which queues are read and what is committed is the core's affair.
 //
 // A consumer that stops hands out no more messages, and returns those that it has buffered. It leaves its group when its handlers have
 // finished or the shutdown times out. After that nothing can be acknowledged, and the group receives the unacknowledged messages again.
@@ -15,6 +15,7 @@ import { parseLiteNames } from "./lite-name.js";
 import { loggable, ReceivedMessage } from "./message.js";
 import { disposable } from "./dispose.js";
 import { CONSUMER_OPTIONS } from "./option-names.js";
+import { ReadAheadDetector } from "./read-ahead.js";
 import { isInHandler, type MessageSource, Runner } from "./runner.js";
 import { after, CLOSE_TIMEOUT_MS, closeTimeout, Deadline, OptionalPromise, releaseHandler } from "./shutdown.js";
 import type {
@@ -40,6 +41,8 @@ const TOGETHER = 64;
  * the application may have stopped asking for messages.
  */
 const LOOP_HANDOVER_MS = 3_000;
+/** The time within which the application must settle or hold the first message of a stream, in ms. */
+const STREAM_ACK_MS = 30_000;
 /** The interval between checks of a subscription conflict, in ms. */
 const RECHECK_MS = 10_000;
 
@@ -81,6 +84,8 @@ export class WasmConsumer implements Consumer, Lessee {
   /** Queue numbers and offsets of acknowledged messages that the module has not been told of. */
   readonly #done = new Float64Array(2 * TOGETHER);
   #doneCount = 0;
+  readonly readAhead = new ReadAheadDetector();
+  #expectsAck = false;
   #waiters: Waiter[] = [];
   /** The number of messages that runners have taken and not finished. */
   #working = 0;
@@ -190,14 +195,35 @@ export class WasmConsumer implements Consumer, Lessee {
   }
 
   [Symbol.asyncIterator](): this {
+    // Without a group's offsets, an early acknowledgment loses nothing.
+    if (this.#kind !== "lite" && !this.#options.broadcast) this.readAhead.onIterate();
     return this;
   }
 
   next(): Promise<Next> {
+    this.readAhead.onRequest();
+    if (this.readAhead.isStream) this.#expectAck(this.#inHand.splice(0)[0]);
     // Setting the length to 0 instead would make the array allocate again for each message.
     for (let message; (message = this.#inHand.pop()) !== undefined; ) ReceivedMessage.passed(message);
     if (this.#stopped) this.#leaveIfIdle();
     return this.#next(false);
+  }
+
+  /** Fails the iteration if the application neither settles nor holds the first message that a stream has read. */
+  #expectAck(first: ReceivedMessage | undefined): void {
+    if (first === undefined || this.#expectsAck) return;
+    this.#expectsAck = true;
+    const check = (): void => {
+      if (!ReceivedMessage.isUnattended(first)) return;
+      const error = new UsageError(
+        `a stream reads the consumer of topic "${this.#topic}" ahead, so no message is acknowledged automatically; call ack() in the stream's last stage, and hold() first if that can take ${STREAM_ACK_MS / 1000} s`,
+      );
+      tell(console.error, `skylark-mq: ${error.message}`);
+      this.#failure ??= { error };
+      void this.close();
+    };
+    const cancel = after(STREAM_ACK_MS, check);
+    void this.closed.then(cancel);
   }
 
   async return(): Promise<IteratorReturnResult<undefined>> {

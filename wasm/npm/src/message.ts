@@ -172,6 +172,11 @@ export class ReceivedMessage implements Delivery {
     if (!message.#held) message.ack();
   }
 
+  /** Returns true if the application has neither settled the message nor holds it. */
+  static isUnattended(message: ReceivedMessage): boolean {
+    return message.#receiver !== undefined && !message.#held && !ReceivedMessage.isLost(message);
+  }
+
   /** Aborts the message's signal. */
   static abort(message: ReceivedMessage, reason: Error): void {
     (message.#controller ??= new AbortController()).abort(reason);

@@ -362,7 +362,7 @@ export interface TopicPlan extends PartialResult {
   readonly topic: string;
   /** The change on each broker, including those on which `after` equals `before`. */
   readonly brokers: readonly SettingsChange<TopicSettings>[];
-  /** The number of messages in the read queues that the change removes. */
+  /** The number of messages in removed read queues on brokers that remove them at once, as Apache's does. */
   readonly unreadableMessages: number;
 }
 

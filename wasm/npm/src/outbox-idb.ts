@@ -29,8 +29,9 @@ export class IndexedDbStore implements OutboxStore {
   readonly #sender: Database;
   #legacy: Database | undefined;
 
-  constructor(name: string) {
-    this.#current = new Database(name, MESSAGES, true);
+  /** Without `createsOnRead`, the database does not exist until the first append. */
+  constructor(name: string, createsOnRead = true) {
+    this.#current = new Database(name, MESSAGES, createsOnRead);
     this.#sender = new Database(`${name} ${SENDER}`, SENDER, true);
   }
 
@@ -40,6 +41,7 @@ export class IndexedDbStore implements OutboxStore {
   }
 
   async append(records: readonly OutboxRecord[], options: { max: number; durable: boolean }): Promise<number[]> {
+    this.#current.allowCreation();
     const legacySize = (await this.#legacy?.transact("readonly", (store) => store.count()))?.result ?? 0;
     const write = (store: IDBObjectStore): IDBRequest<IDBValidKey>[] => {
       const added: IDBRequest<IDBValidKey>[] = [];
@@ -176,7 +178,7 @@ function pinRecords(store: IDBObjectStore, changes: readonly PinChange[]): numbe
 class Database {
   readonly #name: string;
   readonly #objectStore: string;
-  readonly #canCreate: boolean;
+  #canCreate: boolean;
   /** Resolves to `undefined` if the database does not exist and must not be created. */
   #connection: Promise<IDBDatabase | undefined> | undefined;
   readonly #transactions = new Set<IDBTransaction>();
@@ -207,7 +209,11 @@ class Database {
       const connection = this.#connection;
       try {
         const database = await connection;
-        if (database === undefined) return undefined;
+        if (database === undefined) {
+          // Another tab can create the database later.
+          if (this.#connection === connection) this.#connection = undefined;
+          return undefined;
+        }
         if (this.#suspension !== undefined) await this.#suspension;
         const transaction = database.transaction(this.#objectStore, mode, { durability });
         const result = issue(transaction.objectStore(this.#objectStore));
@@ -222,6 +228,11 @@ class Database {
         if (isRetry) throw error;
       }
     }
+  }
+
+  allowCreation(): void {
+    if (!this.#canCreate) this.#disconnect();
+    this.#canCreate = true;
   }
 
   close(): void {

@@ -1,8 +1,8 @@
 // Sends the messages of an outbox. It depends on neither IndexedDB nor tabs.
 //
 // Invariants:
-// - A message is removed only after SEND_OK or a permanent rejection. With any other status, the broker has the
-//   message but can still lose it.
+// - A message is removed only after SEND_OK, or after the host has saved it as refused. With any other status, the
+//   broker has the message but can still lose it.
 // - A message with an ordering key is sent only after the previous message with that key has been removed.
 // - Only the bodies of messages in flight are in memory.
 // - A message in doubt (see outbox-lanes.ts) delays only the later messages with its ordering key.
@@ -37,6 +37,8 @@ export interface SenderHost {
   readonly transport: Transport;
   /** Returns false once the client rejects all sends because it is closing. */
   canSend(): boolean;
+  /** Durably saves a message that was permanently rejected, before it leaves the store. */
+  keepRefused(record: OutboxRecord, error: SkylarkError): Promise<void>;
   /** Reports the final outcome of a message. */
   onSettled(record: OutboxRecord, outcome: SendResult | SkylarkError): void;
   onRemoved(): void;
@@ -220,6 +222,7 @@ export class OutboxSender {
         }
         // The message is still valid when its user is signed out.
         if (outcome.retryable || outcome.codeName === "TOKEN") return this.#retryLater(message, outcome);
+        await this.#host.keepRefused(record, outcome);
       } else {
         this.#window = Math.min(this.#window + 1, MAX_IN_FLIGHT);
         this.#resendAll(outcome.queue.broker);

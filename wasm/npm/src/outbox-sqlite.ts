@@ -2,7 +2,7 @@
 // can change it.
 //
 // Each user has three spaces: the records' headers as JSON and their bodies, both by id, and the keys "nextId" and
-// "sender", as JSON. This is a stored format.
+// "sender", as JSON. Refused messages have three more, under "refused" and the user. This is a stored format.
 
 import {
   canPin,
@@ -26,6 +26,7 @@ interface Header extends Omit<OutboxRecord, "letter"> {
 export class SqliteStore implements OutboxStore {
   readonly #storage: SqliteStorage;
   readonly #path: string;
+  readonly #user: string;
   /** The names of the spaces. */
   readonly #headers: string;
   readonly #bodies: string;
@@ -40,10 +41,16 @@ export class SqliteStore implements OutboxStore {
 
   private constructor(storage: SqliteStorage, path: string, user: string) {
     this.#path = path;
+    this.#user = user;
     this.#storage = storage;
     this.#headers = `outbox headers ${user}`;
     this.#bodies = `outbox bodies ${user}`;
     this.#state = `outbox state ${user}`;
+  }
+
+  /** Returns the store of the user's refused messages. Closing either store closes the file. */
+  forRefused(): SqliteStore {
+    return new SqliteStore(this.#storage, this.#path, `refused ${this.#user}`);
   }
 
   async append(records: readonly OutboxRecord[], options: { max: number; durable: boolean }): Promise<number[]> {

@@ -7,19 +7,20 @@
 import { text, whole } from "./check.js";
 import { abortable, type WasmClient } from "./client.js";
 import { requestClusterId } from "./cluster-id.js";
-import { errorFrom, type Failure, failureOf, SkylarkError, UsageError } from "./errors.js";
+import { errorFrom, type Failure, failureOf, SkylarkError, tell, UsageError } from "./errors.js";
 import { LITE_TOPIC, liteName } from "./lite-name.js";
 import { IDEMPOTENCY_KEY, loggable, unpack } from "./message.js";
 import { IndexedDbStore } from "./outbox-idb.js";
 import { type Lock, SenderLock, SoleLock } from "./outbox-lock.js";
+import { keepRefused, listRefused } from "./outbox-refused.js";
 import { OutboxSender, type SenderHost } from "./outbox-sender.js";
 import type { OutboxRecord, OutboxStore, OutboxSummary } from "./outbox-store.js";
 import { subjectOf } from "./outbox-subject.js";
 import { ClientTransport } from "./outbox-transport.js";
 import { deferIfHidden } from "./page-timers.js";
-import { BY, type Letter, marked, ZLIB } from "./producer.js";
+import { BY, type Letter, marked } from "./producer.js";
 import { newId } from "./request.js";
-import type { Outbox, OutboxOptions, OutgoingMessage, Port, SendResult } from "./types.js";
+import type { Outbox, OutboxOptions, Port, RefusedMessage, SendResult } from "./types.js";
 
 /** The interval of the checks that run while messages are pending, in ms. */
 const TICK_MS = 1000;
@@ -39,7 +40,7 @@ export interface OutboxOwner {
 
 /** A message between the tabs that share an outbox. */
 type Broadcast =
-  | { readonly kind: "changed" | "wake" | "ping" }
+  | { readonly kind: "changed" | "wake" | "ping" | "discarded" }
   /** The sender is running. `unsent` lists the current causes of delay. */
   | { readonly kind: "status"; readonly unsent: readonly Failure[] }
   | { readonly kind: "stored"; readonly ticket: string | undefined; readonly result: SendResult }
@@ -60,6 +61,7 @@ export class KeptOutbox implements Outbox {
   oldest: Date | undefined;
   readonly #client: WasmClient;
   readonly #store: OutboxStore;
+  readonly #refused: OutboxStore;
   readonly #max: number;
   readonly #host: SenderHost;
   readonly #channel: BroadcastChannel | undefined;
@@ -80,6 +82,8 @@ export class KeptOutbox implements Outbox {
   #missedPings = 0;
   /** The lowest id in the store at the last refresh, or 0 if it is unknown. */
   #firstId = 0;
+  /** The number of refused messages when they were last counted. */
+  #refusedCount = 0;
   #isClosed = false;
 
   /** `address` is the server's URL without its token. */
@@ -103,8 +107,9 @@ export class KeptOutbox implements Outbox {
         store.close();
         throw storageError(`cannot read the outbox in ${path}`, cause);
       });
-      const outbox = new KeptOutbox(client, store, undefined, max, timeout);
+      const outbox = new KeptOutbox(client, store, store.forRefused(), undefined, max, timeout);
       outbox.#applySummary(summary);
+      await outbox.#countRefused();
       return outbox;
     }
     if (!globalThis.indexedDB || !globalThis.BroadcastChannel || !globalThis.navigator?.locks) {
@@ -125,8 +130,9 @@ export class KeptOutbox implements Outbox {
         ownsLegacy && (await navigator.locks.request(legacyName, { mode: "shared", ifAvailable: true }, Boolean));
       if (isLegacyFree) store.includeLegacy(legacyName);
       const summary = await store.summarize();
-      const outbox = new KeptOutbox(client, store, name, max, timeout);
+      const outbox = new KeptOutbox(client, store, new IndexedDbStore(`${name} refused`, false), name, max, timeout);
       outbox.#applySummary(summary);
+      await outbox.#countRefused();
       if (ownsLegacy && !isLegacyFree) outbox.#includeLegacyLater(store, legacyName);
       return outbox;
     } catch (cause) {
@@ -138,14 +144,23 @@ export class KeptOutbox implements Outbox {
   }
 
   /** `name` identifies the lock and the channel, if other tabs can share the store. */
-  private constructor(client: WasmClient, store: OutboxStore, name: string | undefined, max: number, timeout: number) {
+  private constructor(
+    client: WasmClient,
+    store: OutboxStore,
+    refused: OutboxStore,
+    name: string | undefined,
+    max: number,
+    timeout: number,
+  ) {
     this.#client = client;
     this.#store = store;
+    this.#refused = refused;
     this.#max = max;
     this.#host = {
       timeout,
       canSend: () => isOpen(client),
       transport: new ClientTransport(client, this.#closed.signal),
+      keepRefused: (record, error) => this.#keepRefused(record, error),
       onSettled: (record, outcome) => this.#onSettled(record, outcome),
       onRemoved: () => this.#broadcast({ kind: "changed" }),
       onUnsent: (error) => this.#reportUnsent(error),
@@ -192,6 +207,21 @@ export class KeptOutbox implements Outbox {
     return signal ? abortable(result, signal) : result;
   }
 
+  list(): Promise<RefusedMessage[]> {
+    return listRefused(this.#refused).catch((cause) => {
+      throw storageError("cannot read the outbox", cause);
+    });
+  }
+
+  async discard(id: number): Promise<void> {
+    if (!Number.isSafeInteger(id)) throw new UsageError("invalid id: expected the id of a message from outbox.list()");
+    await this.#refused.remove(id).catch((cause) => {
+      throw storageError("cannot discard the message", cause);
+    });
+    await this.#countRefused();
+    this.#broadcast({ kind: "discarded" });
+  }
+
   /** Retries now, because the network may be back. */
   wake(): void {
     this.#broadcast({ kind: "wake" });
@@ -211,6 +241,7 @@ export class KeptOutbox implements Outbox {
     if (!isFirstCall) return;
     this.#closed.abort();
     this.#channel?.close();
+    this.#refused.close();
     this.#store.close();
     const error = new UsageError("send not acknowledged: the client was closed; the message stays in the outbox");
     for (const call of this.#calls.values()) call.reject(error);
@@ -221,9 +252,12 @@ export class KeptOutbox implements Outbox {
     // The outbox of a client that has failed can still be erased.
     await this.#client.close({ timeout: 0 }).catch(() => undefined);
     await this.close();
-    await this.#store.erase().catch((cause) => {
+    try {
+      await this.#store.erase();
+      await this.#refused.erase();
+    } catch (cause) {
       throw storageError("cannot erase the outbox", cause);
-    });
+    }
   }
 
   #includeLegacyLater(store: IndexedDbStore, name: string): void {
@@ -246,7 +280,7 @@ export class KeptOutbox implements Outbox {
       let ids: number[] = [];
       let failure: SkylarkError | undefined;
       try {
-        ids = await this.#store.append(records, { max: this.#max, durable });
+        ids = await this.#store.append(records, { max: this.#max - this.#refusedCount, durable });
         this.#broadcast({ kind: "changed" });
       } catch (cause) {
         failure = storageError("cannot save the message to the outbox", cause);
@@ -273,13 +307,23 @@ export class KeptOutbox implements Outbox {
     void this.#refresh();
   }
 
-  #onSettled({ ticket, letter }: OutboxRecord, outcome: SendResult | SkylarkError): void {
-    if (!(outcome instanceof SkylarkError)) {
-      this.#broadcast({ kind: "stored", ticket, result: { ...outcome } });
-      return;
+  async #keepRefused(record: OutboxRecord, error: SkylarkError): Promise<void> {
+    const { id, message } = await keepRefused(this.#refused, record, error);
+    if (record.ticket === undefined) {
+      const remedy = "outbox.list() returns it until you call outbox.discard()";
+      tell(console.warn, `skylark-mq: a message for topic "${message.topic}" was refused: ${error.message}; ${remedy}`);
     }
-    void messageOf(letter).then((message) => this.#client.tell({ kind: "refused", message, error: outcome }));
-    this.#broadcast({ kind: "refused", ticket, failure: failureOf(outcome) });
+    this.#client.tell({ kind: "refused", id, message, error });
+  }
+
+  async #countRefused(): Promise<void> {
+    // The next write reports a failure of the storage.
+    this.#refusedCount = (await this.#refused.summarize().catch(() => undefined))?.size ?? this.#refusedCount;
+  }
+
+  #onSettled({ ticket }: OutboxRecord, outcome: SendResult | SkylarkError): void {
+    if (outcome instanceof SkylarkError) this.#broadcast({ kind: "refused", ticket, failure: failureOf(outcome) });
+    else this.#broadcast({ kind: "stored", ticket, result: { ...outcome } });
   }
 
   /** Sends to the other tabs and to this one. */
@@ -310,6 +354,10 @@ export class KeptOutbox implements Outbox {
         break;
       case "refused":
         this.#takeCall(message.ticket)?.reject(errorFrom(message.failure));
+        void this.#countRefused();
+        break;
+      case "discarded":
+        void this.#countRefused();
         break;
     }
   }
@@ -408,18 +456,6 @@ function storageError(what: string, cause: unknown): SkylarkError {
 }
 
 function fullError(max: number): SkylarkError {
-  const reason = `cannot send: the outbox is full (${max} messages); retry later or raise outbox.max`;
+  const reason = `cannot send: the outbox is full (${max} messages); retry later, discard refused messages or raise outbox.max`;
   return new SkylarkError(reason, -1, "OUTBOX_FULL", true);
-}
-
-/** Reconstructs the message that the application passed to `send`. */
-async function messageOf({ head, body: sent }: Letter): Promise<OutgoingMessage> {
-  const properties = unpack(head.properties ?? "");
-  const own = Object.entries(properties).filter(([name]) => !name.startsWith("\u0003") && name !== LITE_TOPIC);
-  const inflated = (): ReadableStream =>
-    new Blob([sent.slice()]).stream().pipeThrough(new DecompressionStream("deflate"));
-  const body = properties[ZLIB] === undefined ? sent : new Uint8Array(await new Response(inflated()).arrayBuffer());
-  const { topic, tag, keys } = head;
-  const lite = properties[LITE_TOPIC];
-  return { topic, ...(lite && { lite }), body, tag, keys: keys?.split(" "), properties: Object.fromEntries(own) };
 }

@@ -6,7 +6,7 @@ import { SkylarkError, UsageError } from "./errors.js";
 import { LITE_TOPIC, parseLiteName } from "./lite-name.js";
 import { IDEMPOTENCY_KEY, pack } from "./message.js";
 import { BATCH_OPTIONS, hasOnlyCommonFields, MESSAGE_FIELDS, PRODUCER_OPTIONS, REQUEST_OPTIONS, SEND_OPTIONS, TRANSACTION_OPTIONS } from "./option-names.js";
-import { abortable, type Outgoing, type WasmClient } from "./client.js";
+import { abortable, guard, type Outgoing, type WasmClient } from "./client.js";
 import { SendOrder } from "./send-order.js";
 import type {
   Message, OutgoingMessage, Producer, ProducerOptions, QueueRef, RequestOptions, SendOptions, SendResult, TransactionOptions,
@@ -118,8 +118,12 @@ export class WasmProducer implements Producer {
       if (outbox === undefined && until !== "stored") {
         throw new UsageError('cannot send: until: "kept" requires an outbox; connect with { outbox: true }');
       }
-      const leave = (letter: Letter): Promise<SendResult | void> =>
-        outbox !== undefined && !oneway ? outbox.send(this.#group, letter, until, signal, this.#timeout) : this.submit(letter, signal, Boolean(oneway));
+      const leave = (letter: Letter): Promise<SendResult | void> => {
+        if (outbox === undefined || oneway) return this.submit(letter, signal, Boolean(oneway));
+        if (letter.broker !== undefined && message.lite !== undefined) throw new UsageError("a message for a lite topic cannot be sent to a chosen queue");
+        guard(() => this.#client.settling?.checkSend(this.id, letter.head, letter.body));
+        return outbox.send(this.#group, letter, until, signal, this.#timeout);
+      };
       const compresses = this.#compress !== undefined && letter.body.length >= this.#compress;
       if (!compresses && typeof queue !== "function" && this.#order.pending === undefined) return leave(letter);
       const sent = this.#order.enqueue(this.#prepare(copied(letter), compresses, queue), leave);

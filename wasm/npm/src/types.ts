@@ -469,13 +469,13 @@ export interface AskOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** What a new topic shall be. */
+/** The settings of a topic. An omitted option keeps an existing topic's value. */
 export interface TopicOptions extends AskOptions {
-  /** Queues that consumers read. Default: 8. */
+  /** Queues that consumers read. Default for a new topic: 8, or `writeQueues` if that is more. */
   readQueues?: number | undefined;
-  /** Queues that producers write. Default: 8. */
+  /** Queues that producers write. Default for a new topic: 8, or `readQueues` if that is fewer. */
   writeQueues?: number | undefined;
-  /** Bits: 4 read, 2 write. Default: 6. */
+  /** Bits: 4 read, 2 write. Default for a new topic: 6. */
   perm?: number | undefined;
   /** The broker's name. Default: every broker. */
   broker?: string | undefined;
@@ -505,7 +505,7 @@ export interface Admin {
   topicConfigs(broker: string, options?: AskOptions): Promise<readonly TopicConfig[]>;
   /** How full the queues of a topic are, on all brokers that have it. */
   topicStats(topic: string, options?: AskOptions): Promise<readonly QueueStats[]>;
-  /** Creates a topic, or changes it. */
+  /** Creates a topic, or changes the given settings of an existing one. */
   createTopic(topic: string, options?: TopicOptions): Promise<void>;
   /** How far a group is, in one topic or in all that it has progress in. */
   consumeStats(group: string, topic?: string, options?: AskOptions): Promise<readonly QueueProgress[]>;
@@ -547,11 +547,25 @@ export interface Outbox {
   readonly size: number;
   /** The time when the oldest pending message was saved. */
   readonly oldest: Date | undefined;
+  /** Returns the messages that a broker has permanently rejected, oldest first. They count toward `max`, but not toward `size`. */
+  list(): Promise<RefusedMessage[]>;
+  /** Deletes a refused message. Does nothing if it is already deleted. */
+  discard(id: number): Promise<void>;
   /**
-   * Closes the client if it is open, and deletes the outbox with its pending messages. Call it when the user signs out. Another tab that
+   * Closes the client if it is open, and deletes the outbox with its pending and refused messages. Call it when the user signs out. Another tab that
    * is still connected as that user continues with an empty outbox.
    */
   erase(): Promise<void>;
+}
+
+/** A message that a broker has permanently rejected. The outbox keeps it until `discard` is called. */
+export interface RefusedMessage {
+  /** The argument for `discard`. */
+  readonly id: number;
+  /** The rejected message, with its original body as bytes. */
+  readonly message: OutgoingMessage;
+  /** The broker's reason. */
+  readonly error: SkylarkError;
 }
 
 /** An event that the outbox reports to the client's `on` listener. */
@@ -571,8 +585,10 @@ export type OutboxEvent =
       readonly error: SkylarkError;
     }
   | {
-      /** A broker permanently rejected a message, so the outbox removed it. */
+      /** A broker permanently rejected a message, which the outbox keeps until it is discarded. */
       readonly kind: "refused";
+      /** The argument for `outbox.discard`. */
+      readonly id: number;
       /** The rejected message, with its original body as bytes. */
       readonly message: OutgoingMessage;
       /** The broker's reason. */

@@ -1,6 +1,8 @@
 // Consumers of a tab cluster in one process: what is acknowledged, what comes again, and who of a group gets what.
 
 import assert from "node:assert/strict";
+import { Readable, Writable } from "node:stream";
+import { pipeline } from "node:stream/promises";
 import { after, before, test } from "node:test";
 import { connect, folder, startTabCluster, take, UsageError } from "./package.mjs";
 
@@ -21,6 +23,61 @@ test("asking for the next message acknowledges; what was in hand comes again (DE
   assert.deepEqual(first.map((message) => message.text()), ["0", "1", "2"]);
   const second = await take(client.consumer("acked", options), 3);
   assert.deepEqual(second.map((message) => message.text()), ["2", "3", "4"]);
+});
+
+test("a stream that reads ahead acknowledges nothing (DEL-4)", async () => {
+  await client.admin.createTopic("piped", { readQueues: 1, writeQueues: 1 });
+  const producer = client.producer();
+  for (let i = 0; i < 40; i++) await producer.send({ topic: "piped", body: `${i}` });
+  const write = async (message) => {
+    await new Promise(setImmediate);
+    if (message.text() === "3") throw new Error("disk full");
+    message.ack();
+  };
+  const writable = () => new Writable({ objectMode: true, write: (message, _, done) => void write(message).then(() => done(), done) });
+  async function* relay(source) {
+    await new Promise(setImmediate);
+    for await (const message of source) yield message;
+  }
+  const pipes = {
+    pipeline: (consumer) => pipeline(consumer, writable()),
+    generator: (consumer) => pipeline(consumer, relay, writable()),
+    readable: (consumer) => pipeline(Readable.from(consumer), writable()),
+    web: (consumer) => ReadableStream.from(consumer).pipeTo(new WritableStream({ write }, { highWaterMark: 16 })),
+  };
+  for (const [group, pipe] of Object.entries(pipes)) {
+    const consumer = client.consumer("piped", { group, from: "first" });
+    await assert.rejects(pipe(consumer), { message: "disk full" });
+    await consumer.close();
+    const [next] = await take(client.consumer("piped", { group, from: "first" }), 1);
+    assert.ok(Number(next.text()) <= 3, `${group} continues at ${next.text()}`);
+  }
+});
+
+test("a stream that acknowledges nothing fails", async (t) => {
+  const consumer = client.consumer("piped", { group: "forgetful", from: "first" });
+  const reader = ReadableStream.from(consumer).getReader();
+  await reader.read();
+  t.mock.method(console, "error", () => undefined);
+  const timers = t.mock.method(globalThis, "setTimeout");
+  await reader.read();
+  timers.mock.calls.find(({ arguments: [, ms] }) => ms === 30_000).arguments[0]();
+  await assert.rejects(reader.read(), { name: "UsageError", message: /call ack\(\) in the stream's last stage/ });
+});
+
+test("createTopic keeps the settings that it is not given", async () => {
+  const settings = async () => {
+    const [{ name }] = (await client.admin.clusters()).brokers;
+    const { readQueues, writeQueues, perm } = (await client.admin.topicConfigs(name)).find(({ topic }) => topic === "wide");
+    return [readQueues, writeQueues, perm];
+  };
+  await client.admin.createTopic("wide", { writeQueues: 16 });
+  await client.producer().send({ topic: "wide", body: "x" }, { queue: (queues) => queues[11] });
+  await client.admin.createTopic("wide", { perm: 4 });
+  await client.admin.createTopic("wide");
+  assert.deepEqual(await settings(), [16, 16, 4]);
+  await client.admin.createTopic("wide", { readQueues: 2, writeQueues: 2 });
+  assert.deepEqual(await settings(), [12, 2, 4], "the queue with an unread message stays");
 });
 
 test("an iteration that throws leaves its message unacknowledged and the consumer closed", async () => {
@@ -311,10 +368,10 @@ test("what has one key goes to one queue", async () => {
 });
 
 test("two members of a group share the queues, and one takes over when the other leaves", async () => {
-  await client.admin.createTopic("shared", { readQueues: 4, writeQueues: 4 });
+  await client.admin.createTopic("paired", { readQueues: 4, writeQueues: 4 });
   const other = await cluster.connect();
-  const a = client.consumer("shared", { group: "pair", from: "first" });
-  const b = other.consumer("shared", { group: "pair", from: "first" });
+  const a = client.consumer("paired", { group: "pair", from: "first" });
+  const b = other.consumer("paired", { group: "pair", from: "first" });
   await Promise.all([assigned(a, 2), assigned(b, 2)]);
   const ids = [...a.assigned, ...b.assigned].map(({ id }) => id).sort();
   assert.deepEqual(ids, [0, 1, 2, 3]);

@@ -63,6 +63,7 @@ export function createOutbox(t, messages) {
       transport,
       isFenced: false,
       canSend: () => true,
+      keepRefused: async () => undefined,
       onSettled: ({ name }, outcome) => outcomes.set(name, outcome),
       onRemoved: () => undefined,
       onUnsent: ({ codeName }) => unsent.add(codeName),

@@ -244,6 +244,14 @@ impl Driver {
             .map_err(|error| to_js_error(&error))
     }
 
+    /// Fails if the producer can never send the message.
+    #[wasm_bindgen(js_name = checkSend)]
+    pub fn check_send(&self, producer: usize, head: &JsMessageHeader, body: Vec<u8>) -> Result<(), JsValue> {
+        let message = MessageHeader::of(head).into_message(body);
+        let (group, _) = self.send_options(producer, &message.topic, None, 0, false)?;
+        self.driver.command(|client, now| client.check_send(now, group, message)).map_err(|error| to_js_error(&error))
+    }
+
     /// Cancels a send.
     pub fn cancel(&self, call: f64) {
         self.driver.command(|client, now| client.cancel(now, SendId(call as u64)));

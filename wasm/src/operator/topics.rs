@@ -67,14 +67,14 @@ pub(super) async fn plan(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     }
     cluster.warn_of_shortening(&updates).await;
     let (mut brokers, mut unreadable) = (Vec::new(), 0);
-    for TopicUpdate { broker, before, after, removed_queues } in updates {
+    for TopicUpdate { broker, before, after, unreadable_messages } in updates {
         if change.read_queues.or(change.write_queues).is_some() && after.write_queues > after.read_queues {
             return Err(CommandError::Usage(format!(
                 "the topic would have more write queues ({}) than read queues ({}), so some new messages would be unreadable; change both",
                 after.write_queues, after.read_queues
             )));
         }
-        unreadable += removed_queues.iter().sum::<u64>();
+        unreadable += unreadable_messages;
         brokers.push(settings_change(&broker.name, before.as_ref().map(settings), settings(&after)));
     }
     Ok(object([("topic", topic.into()), ("brokers", brokers.into()), ("unreadableMessages", unreadable.into())]))

@@ -66,11 +66,18 @@ fn a_restarted_bridge_waits_for_a_source_broker_that_is_down() {
     }
 }
 
+/// Adds write queues that consumers cannot read. Skylark's broker would keep a readable queue with unconsumed messages.
+fn add_unreadable_queues(h: &mut Harness, broker: usize) {
+    let mut config = skylark_core::wire::types::plain_config("T", 1, 6);
+    config.write_queues = 8;
+    h.world.request(broker, Request::UpdateTopic { config });
+}
+
 #[test]
 fn a_drain_waits_for_the_messages_in_removed_queues() {
     for is_outward in [true, false] {
         let (mut h, source, _, config) = one_way(is_outward);
-        h.set_topic(source.broker, "T", 8, 6);
+        add_unreadable_queues(&mut h, source.broker);
         h.produce(source.broker, 0..2);
         h.produce_sized(source.broker, ("T", 3), 2..5, 0);
         h.set_topic(source.broker, "T", 1, 6);
@@ -89,7 +96,7 @@ fn a_drain_waits_for_the_messages_in_removed_queues() {
 #[test]
 fn a_drain_ignores_a_removed_queue_whose_messages_have_expired() {
     let (mut h, source, _, config) = one_way(false);
-    h.set_topic(source.broker, "T", 4, 6);
+    add_unreadable_queues(&mut h, source.broker);
     h.produce_sized(source.broker, ("T", 3), 0..3, 0);
     h.set_topic(source.broker, "T", 1, 6);
     h.apache.entry(source.broker).or_default().expired_queue = Some(3);

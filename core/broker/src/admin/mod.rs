@@ -196,7 +196,7 @@ impl<S: Store> Broker<S> {
         let new: OrdSet<&str> = names.filter(|name| self.tables.topics.get(name).is_none()).collect();
         self.tables.topics.check_capacity(&self.config, new.len())?;
         for config in configs {
-            self.set_topic(now, config);
+            self.set_requested_topic(now, config);
         }
         self.wait_for_topic(now, call, true);
         Ok(None)

@@ -42,6 +42,7 @@ impl<S: Store> Broker<S> {
             ("damagedRanges", self.log.corrupt_ranges().len().to_string()),
             ("dispatchBehindBytes", (end.0 - visible.0).to_string()),
             ("flushDiskType", flush.into()),
+            ("keepsRemovedQueues", "true".into()),
             ("producersConnected", producers.to_string()),
             ("pullsHeld", self.parked.pulls.len().to_string()),
             ("remainHowManyDataToFlush", format_size(end.0 - flushed.0)),
@@ -74,6 +75,10 @@ impl<S: Store> Broker<S> {
         if !paused.is_empty() {
             add("pausedTopics", paused);
         }
+        if let Some((topic, queues)) = self.find_hidden_queues() {
+            add("hiddenQueues", format!("{topic} {queues}"));
+        }
+        self.describe_transactions(&mut add);
         if let Some(reason) = self.unhealthy_reason() {
             add("unreadyReason", reason.into());
         }

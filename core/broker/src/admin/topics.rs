@@ -40,7 +40,7 @@ impl<S: Store> Broker<S> {
     pub(crate) fn update_topic(&mut self, now: Now, call: Call, config: TopicConfig) -> HandlerResult<S::LogSlice> {
         let mut config = self.tables.topics.validate_update(&self.config, config)?;
         moving_keys::set_deadline(&mut config, now.wall);
-        self.set_topic(now, config);
+        self.set_requested_topic(now, config);
         self.wait_for_topic(now, call, true);
         Ok(None)
     }

@@ -140,7 +140,9 @@ impl<S: Store> Broker<S> {
             (Kind::Setting, Some(value)) => self.change_settings(format!("{name}={}", value.0).as_bytes()),
             // A slave copies topics and groups from its master, in step with the log.
             _ if self.is_slave() => Ok(()),
-            (Kind::Topic, Some(value)) => self.parse_topic(name, &value).map(|topic| self.set_topic(self.now, topic)),
+            (Kind::Topic, Some(value)) => {
+                self.parse_topic(name, &value).map(|topic| self.set_requested_topic(self.now, topic))
+            }
             (Kind::Group, Some(value)) => parse_group(name, &value)
                 .and_then(|group| self.tables.groups.set(&self.config, self.now.wall, group))
                 .map(|()| self.sync_lite_groups([name])),

@@ -589,6 +589,7 @@ impl<S: Store> Machine for Broker<S> {
             self.scan_lite_groups(now);
             self.scan_readers();
             self.scan_retry_topics();
+            self.remove_consumed_queues(now);
             self.clients.quotas.expire(now.mono);
             self.clients.subjects.expire(now.mono, |group| self.tables.offsets.group_in_flight(group) > 0);
             self.clients.filters.evict_unused();

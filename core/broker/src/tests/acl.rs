@@ -126,7 +126,7 @@ fn checking_and_ending_transactions_needs_pub_permission_sec_4() {
 #[test]
 fn resuming_transaction_checks_needs_update_permission() {
     let mut world = AuthWorld::new(true);
-    world.0.broker.config.transaction_check_max = 1;
+    world.0.broker.config.transaction_check_max = 0;
     let half = encode([("TRAN_MSG", "true"), ("PGROUP", "P"), ("UNIQ_KEY", "K")]);
     world.request(ALICE, Request::Send(message("T", &half, b"x")));
     world.collect_checks(100_000);

@@ -194,6 +194,8 @@ fn queue_count_changes_lose_no_messages() {
     }
     assert!(matches!(world.request(Request::Send(to(3))), Some(Reply::Sent(_))));
     assert_eq!(world.expect_pull(Request::Pull(PullMessage { queue_id: 3, ..pull("T", 0) })).slices.len(), 2);
+    let queue = QueueRef { topic: "T", queue_id: 3 };
+    world.request(Request::UpdateOffset { group: "G", queue, offset: 2, last_read: None });
     set(&mut world, 2, 2);
     assert_eq!(world.expect_refusal(Request::Send(to(3))).code, Code::INVALID_PARAMETER);
     let removed = PullMessage { queue_id: 3, ..pull("T", 0) };

@@ -138,7 +138,8 @@ fn lag_matches_consumer_progress() {
     world.broker.handle_closed(world.now, ConnId(1));
     assert_lag(&mut world, 6);
     world.request(Request::UpdateTopic { config: topics::plain_config("T", 1, 6) });
-    assert_lag(&mut world, 5);
+    // The removed queue stays readable until it is consumed.
+    assert_lag(&mut world, 6);
     world.request(Request::Group(Group::Delete { group: "G", clean_offset: true }));
     assert_eq!(world.next_sample()["groups"].get("G"), None);
 }

@@ -3,6 +3,7 @@
 use super::*;
 use skylark_core::record::{Record, batch};
 use skylark_core::session::{Incoming, Session};
+use skylark_core::wire::body::transfer::requested_queues;
 use skylark_core::wire::encode;
 use skylark_core::wire::frame::MAX_HEADER;
 use skylark_core::wire::request::{Admin, Body, Group};
@@ -91,7 +92,7 @@ fn auto_created_topic_is_limited_to_template_queue_count() {
 }
 
 #[test]
-fn removing_queues_with_unread_messages_is_reported() {
+fn removed_queues_stay_readable_until_they_are_consumed() {
     let mut world = World::plain();
     world.request(update_topic(READ_WRITE, &[]));
     for queue_id in [0, 2, 3, 3] {
@@ -110,13 +111,38 @@ fn removing_queues_with_unread_messages_is_reported() {
     // Deleting a consumer group without `clean_offset` keeps its offsets.
     let delete = Group::Delete { group: "G", clean_offset: false };
     assert_eq!(world.request(Request::Group(delete)), Some(Reply::Done));
-    let config = topics::plain_config("T", 2, READ_WRITE);
-    assert_eq!(world.request(Request::UpdateTopic { config }), Some(Reply::Done));
-    assert!(
-        world.events.contains(&ServerEvent::QueuesUnreadable { topic: "T".into(), queues: 2, messages: 2 }),
-        "{:?}",
-        world.events
-    );
+    let resize = |read_queues, write_queues| Request::UpdateTopic {
+        config: TopicConfig { write_queues, ..topics::plain_config("T", read_queues, READ_WRITE) },
+    };
+    let counts = |world: &World| {
+        let config = world.broker.topic_config("T").expect("the topic exists");
+        (config.read_queues, requested_queues(config), config.write_queues)
+    };
+    let commit = |world: &mut World, group, queue_id, offset| {
+        let queue = QueueRef { topic: "T", queue_id };
+        world.request(Request::UpdateOffset { group, queue, offset, last_read: None });
+        world.advance(60_000);
+    };
+    assert_eq!(world.request(resize(1, 1)), Some(Reply::Done));
+    assert_eq!(counts(&world), (4, 1, 1));
+    world.request(resize(4, 4));
+    assert_eq!(counts(&world), (4, 4, 4), "a later request cancels the removal");
+    world.request(resize(1, 2));
+    commit(&mut world, "slow", 0, 1);
+    commit(&mut world, "G", 3, 2);
+    assert_eq!(counts(&world), (4, 1, 2), "a group without an offset in the queue has not consumed it");
+    commit(&mut world, "slow", 3, 2);
+    assert_eq!(counts(&world), (3, 1, 2));
+    commit(&mut world, "G", 2, 1);
+    commit(&mut world, "slow", 2, 1);
+    assert_eq!(counts(&world), (2, 1, 2), "an empty queue stays readable while it is written");
+    world.request(resize(1, 1));
+    assert_eq!(world.broker.topic_config("T"), Some(&topics::plain_config("T", 1, READ_WRITE)));
+    assert_eq!(world.broker.find_hidden_queues(), None);
+
+    world.request(resize(1, 6));
+    world.request(Request::Send(SendMessage { queue_id: 4, ..message("T", "", b"1") }));
+    assert_eq!(world.broker.find_hidden_queues(), Some(("T", 5)));
 }
 
 /// Creates a broker whose segments are large enough for large messages.

@@ -2,9 +2,9 @@
 
 mod delete;
 mod history_queues;
+mod removed_queues;
 pub mod retention;
 
-use skylark_core::ordered::OrdMap;
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::prelude::*;
 use skylark_core::record::raft_marker::RAFT_TOPIC;
@@ -16,7 +16,7 @@ use skylark_core::wire::names::READER_GROUP;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::types::TopicConfig;
 use skylark_store::Store;
-use skylark_store::consume_queue::{OffsetRange, TopicKey};
+use skylark_store::consume_queue::TopicKey;
 
 use crate::Broker;
 use crate::consume::source::Source;
@@ -33,35 +33,6 @@ impl<S: Store> Broker<S> {
         self.links.request_full_registration(self.now.mono);
         if self.supports_catalog() && self.tables.catalog.exists() && !self.is_slave() {
             self.catalog.on_topic_removed(name);
-        }
-    }
-
-    /// Reports how many unconsumed messages become unreadable when `new` lowers a topic's read queue count.
-    pub(crate) fn report_unreadable_queues(&mut self, new: &TopicConfig) {
-        let Some(topic) = self.tables.topics.get(&new.name) else { return };
-        let removed = new.read_queues as u32..topic.config.read_queues as u32;
-        if removed.is_empty() {
-            return;
-        }
-        // Visit each group's offsets only once, because there can be thousands of groups and queues.
-        let mut max_committed: OrdMap<u32, i64> = OrdMap::new();
-        let groups = self
-            .tables
-            .offsets
-            .groups_of_topic(&new.name)
-            .filter_map(|group| self.tables.offsets.queue_offsets(group, &new.name));
-        for (id, offset) in groups.flat_map(|offsets| offsets.range(removed.clone())) {
-            let highest = max_committed.entry(*id).or_default();
-            *highest = (*highest).max(*offset);
-        }
-        let unread = |id: u32| {
-            let OffsetRange { min, max } = self.known_bounds(topic.key, id);
-            max - min.max(max_committed.get(&id).map_or(0, |max_committed| *max_committed as u64)).min(max)
-        };
-        let messages = removed.map(unread).sum();
-        if messages > 0 {
-            let (topic, queues) = (new.name.clone(), new.read_queues);
-            self.out.push_back(Output::Event(ServerEvent::QueuesUnreadable { topic, queues, messages }));
         }
     }
 
@@ -124,7 +95,6 @@ impl<S: Store> Broker<S> {
         }
         self.update_recovery(now, &mut config);
         let (name, is_new) = (config.name.clone(), self.tables.topics.get(&config.name).is_none());
-        self.report_unreadable_queues(&config);
         let key = self.log.topic(&name);
         if self.topic_config(&name).is_some_and(|old| old.read_queues < config.read_queues) {
             self.release_readers_of(now, key);

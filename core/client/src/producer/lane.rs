@@ -16,7 +16,7 @@ use skylark_core::wire::request::Lane;
 use skylark_core::wire::response::Response;
 
 use crate::error::{ClientError, ErrorKind};
-use crate::message::{MessageQueue, OutgoingMessage, SendResult, SendStatus};
+use crate::message::{MessageQueue, OutgoingMessage, SendResult, SendStatus, check_group};
 use crate::{Client, Event, SendId, SendOptions, refused};
 
 /// An operation for [`Client::lane_step`]. All steps except `Select` need [`SendOptions::queue`], which names the broker.
@@ -68,6 +68,15 @@ impl Client {
         }
         send.step = Some(Box::new(step));
         self.start_send(now, send, options)
+    }
+
+    /// Checks a message as [`Self::send`] does, without sending it.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Usage`] if this client can never send the message.
+    pub fn check_send(&mut self, now: Now, group: &str, message: OutgoingMessage) -> Result<(), ClientError> {
+        check_group(group)?;
+        self.prepare_send(now, group, message, None).map(drop)
     }
 
     /// Completes a [`LaneStep::Select`].

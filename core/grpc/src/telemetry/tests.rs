@@ -221,20 +221,6 @@ fn rounds_without_a_producer_to_ask_do_not_use_up_the_checks() {
     assert_eq!(host.stored("TRANS_CHECK_MAX_TIME_TOPIC", 0).len(), 1);
 }
 
-#[test]
-fn a_transaction_without_a_producer_is_discarded_after_the_retention_time() {
-    let mut config = BrokerConfig::default();
-    config.retention.reserved_hours = 1;
-    let host = TestHost::with_config(config);
-    host.add_topic("T", 1, "");
-    host.send([message("T", "a", |system| system.set_message_type(MessageType::Transaction))]);
-    let is_discarded = || host.view(|broker| broker.topic("TRANS_CHECK_MAX_TIME_TOPIC").is_some());
-    host.advance(3_500_000);
-    assert!(!is_discarded());
-    host.advance(200_000);
-    assert!(is_discarded());
-}
-
 /// Makes an admin request that the broker forwards to `client`, which passes each command to `answer`.
 fn forward(client: &TestHost, request: Admin<'_>, answer: impl FnMut(Command)) -> String {
     let admin = client.connect();

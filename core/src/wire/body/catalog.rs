@@ -57,7 +57,7 @@ impl Text {
 
     /// Encodes a topic without the attributes that record one broker's state.
     pub fn from_topic(config: &TopicConfig) -> Self {
-        let mut config = config.clone();
+        let mut config = TopicConfig { read_queues: super::transfer::requested_queues(config), ..config.clone() };
         config.attributes.retain(|(name, value)| !super::placement::is_state_attribute(name, value));
         Self::from_bytes(&config.encode())
     }

@@ -2,6 +2,7 @@
 //! docs/internals/drain.md.
 
 use crate::prelude::*;
+use crate::wire::types::TopicConfig;
 
 /// The time of the latest transfer, in Unix ms. No earlier message expires until the topic's limits have passed since then.
 pub const ARRIVED_AT: &str = "transfer.arrivedAt";
@@ -9,6 +10,9 @@ pub const ARRIVED_AT: &str = "transfer.arrivedAt";
 pub const INCOMING_QUEUES: &str = "transfer.incoming";
 /// The number of read queues that includes the last queue with moved history.
 pub const HISTORY_QUEUES: &str = "transfer.queues";
+/// The number of read queues that an operator has requested, while the broker keeps more because they have unconsumed
+/// messages. The prefix makes earlier releases treat it as one broker's state.
+pub const REQUESTED_QUEUES: &str = "transfer.requestedQueues";
 
 /// The start of the remark with which a broker refuses transferred messages for lack of space. Commands compare it.
 pub const PAUSED_REMARK: &str = "the transfer is paused";
@@ -39,6 +43,11 @@ impl<'a> IncomingQueue<'a> {
 /// Returns whether an attribute is one of this module's, which only the broker itself sets.
 pub fn is_transfer_attribute(name: &str) -> bool {
     name.starts_with("transfer.")
+}
+
+/// Returns the number of read queues that a topic has once its removed queues are consumed.
+pub fn requested_queues(config: &TopicConfig) -> i32 {
+    get(&config.attributes, REQUESTED_QUEUES).parse().unwrap_or(config.read_queues)
 }
 
 /// Returns the value of [`HISTORY_QUEUES`], or 0.

@@ -142,10 +142,11 @@ export class ObservedClients {
 function observeLoop(member: Member): void {
   const { consumer } = member;
   const next = consumer.next.bind(consumer);
+  const iterate = consumer[Symbol.asyncIterator].bind(consumer);
   let hasLoop = false;
   consumer[Symbol.asyncIterator] = () => {
     hasLoop = true;
-    return consumer;
+    return iterate();
   };
   consumer.next = async () => {
     member.isInLoop = false;

@@ -1,5 +1,6 @@
 // Makes a consumer deliver only valid messages.
 
+import type { WasmConsumer } from "../consumer.js";
 import { tell, UsageError } from "../errors.js";
 import type { Consumer, Delivery } from "../types.js";
 import { andThen, isPromise, type MaybePromise, ValidationError } from "./schema.js";
@@ -49,6 +50,7 @@ export function validateMessages(consumer: Consumer, check: Check): void {
   // A concurrent call would acknowledge the message that is being validated.
   let previous: Promise<unknown> = Promise.resolve();
   consumer.next = () => {
+    (consumer as Partial<WasmConsumer>).readAhead?.onRequest();
     const result = previous.then(() => nextValid());
     previous = result.catch(() => undefined);
     return result;

@@ -126,7 +126,7 @@ export type AdminRequest =
     commit: boolean | undefined; checked: boolean;
   }
   | { op: "recall"; topic: string; broker: string; key: string }
-  | { op: "createTopic"; topic: string; readQueues: number; writeQueues: number; perm: number; broker: string | undefined };
+  | { op: "createTopic"; topic: string; readQueues: number; writeQueues: number; perm: number; order: boolean; broker: string | undefined };
 
 /** One client of the core with its connections. */
 export class Driver {
@@ -154,6 +154,8 @@ export class Driver {
   sendBatch(producer: number, heads: readonly Head[], bodies: Uint8Array[], broker: string | undefined, queue: number): number;
   /** Starts a step of a conditional send. It ends like a send, or with `laneResponded`. */
   laneStep(producer: number, head: Head, body: Uint8Array, broker: string | undefined, queue: number, step: LaneStep): number;
+  /** Throws if the producer can never send the message. */
+  checkSend(producer: number, head: Head, body: Uint8Array): void;
   /** Nobody waits for a send any more: nothing is told of it. */
   cancel(call: number): void;
   /** Starts a consumer. With `sql` the tags are a condition. `from` is "last", "first" or ms since 1970. */

@@ -1,7 +1,7 @@
 // Search terms, descriptions and risks of the admin commands.
 
 import type { Command, Commands } from "skylark-mq/admin";
-import { groupRoute, type Route, topicRoute } from "../../data/route.ts";
+import { groupRoute, type Route } from "../../data/route.ts";
 import { language } from "../../i18n/index.ts";
 import { zhCommands, zhFlags } from "./descriptions.zh.ts";
 
@@ -29,9 +29,8 @@ const DISRUPTIVE: Readonly<Record<string, string>> = {
   deleteExpiredCommitLog: "",
 };
 
-/** A command that replaces an object's whole configuration. */
+/** A command that replaces a consumer group's whole configuration. */
 export interface Replacement {
-  readonly kind: "topic" | "group";
   /** The flag that names the object. */
   readonly flag: string;
   readonly route: (name: string) => Route;
@@ -40,17 +39,7 @@ export interface Replacement {
 }
 
 export const REPLACEMENTS: Readonly<Record<string, Replacement>> = {
-  updateTopic: {
-    kind: "topic",
-    flag: "topic",
-    route: (name) => (name ? topicRoute(name, "settings") : { place: "topics" }),
-    async mayExist({ operator }, name) {
-      const { brokers, failures } = await operator.describeTopic(name);
-      return brokers.length > 0 || failures.length > 0;
-    },
-  },
   updateSubGroup: {
-    kind: "group",
     flag: "groupName",
     route: (name) => (name ? groupRoute(name, "settings") : { place: "groups" }),
     async mayExist({ operator }, name) {

@@ -21,7 +21,7 @@ export const zhCommands: Readonly<Record<string, string>> = {
   topicRoute: "查看 Topic 路由：Broker、队列数和权限",
   topicClusterList: "列出 Topic 所在的集群",
   topicStatus: "查看各队列的最小和最大位点；加 -s 同时显示指定时间的位点",
-  updateTopic: "创建 Topic 或覆盖其配置，未指定的参数恢复为默认值；需指定 --brokerAddr 或 --clusterName",
+  updateTopic: "创建或修改 Topic，未指定的参数保持原值；需指定 --brokerAddr 或 --clusterName",
   updateTopicPerm: "设置 Topic 权限：2 只写，4 只读，6 读写",
   deleteTopic: "删除 Topic 及其全部消息",
   statsAll: "按 Topic 和消费者组查看吞吐量、24 小时消息量和堆积",

@@ -151,7 +151,7 @@ export function CommandForm(props: { readonly command: Command; readonly given: 
           <Show when={replacement} fallback={<p>{describeCommand(command)}</p>}>
             {(replaced) => <ReplacementEffects replacement={replaced()} name={target()} reverted={reverted()} />}
           </Show>
-          <Notice tone="warn">{replacement?.kind === "topic" ? s().shrinkWarning : s().confirmText}</Notice>
+          <Notice tone="warn">{s().confirmText}</Notice>
         </FormDialog>
       </Show>
     </div>
@@ -180,15 +180,8 @@ function ReplacementEffects(props: {
 function EditLink(props: { readonly replacement: Replacement; readonly name: string }): JSX.Element {
   const { monitor } = useCluster();
   const known = (): string => {
-    const names =
-      props.replacement.kind === "topic"
-        ? monitor.topics().map(({ name }) => name)
-        : monitor.groups()?.map(({ group }) => group);
+    const names = monitor.groups()?.map(({ group }) => group);
     return names?.includes(props.name) ? props.name : "";
   };
-  return (
-    <a href={href(props.replacement.route(known()))}>
-      {known() ? s().editNamed(known()) : s().edit[props.replacement.kind]}
-    </a>
-  );
+  return <a href={href(props.replacement.route(known()))}>{known() ? s().editNamed(known()) : s().edit}</a>;
 }

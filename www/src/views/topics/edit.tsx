@@ -1,11 +1,10 @@
 // The dialog that edits a topic. It stores only the user's edits, so every other setting keeps each broker's value.
 
-import type { TopicDescription, TopicSettings } from "skylark-mq/admin";
+import type { TopicDescription, TopicPlan, TopicSettings } from "skylark-mq/admin";
 import { createMemo, createResource, createSignal, For, type JSX, Show, untrack } from "solid-js";
 import { NEEDS } from "../../data/acl.ts";
 import { useCluster } from "../../data/context.ts";
 import type { Word } from "../../data/shell.ts";
-import { type DrainProgress, lagInRemovedQueues, type Shrink, waitUntilDrained } from "../../data/shrink.ts";
 import { topicArgument } from "../../ui/cli-words.ts";
 import { FormDialog } from "../../ui/dialog.tsx";
 import { Notice } from "../../ui/display.tsx";
@@ -16,7 +15,6 @@ import { toast } from "../../ui/toast.tsx";
 import {
   assertComplete,
   BrokerSelect,
-  countMessages,
   describePerm,
   formatPairs,
   parseCount,
@@ -24,7 +22,6 @@ import {
   settingFlags,
   TextField,
 } from "./form.tsx";
-import { DrainStatus, ShrinkChoice } from "./shrink.tsx";
 import { s } from "./strings.ts";
 
 type QueueSetting = "readQueues" | "writeQueues";
@@ -54,12 +51,10 @@ export function EditDialog(props: {
   readonly onChanged: () => void;
   readonly onClose: () => void;
 }): JSX.Element {
-  const { session, monitor } = useCluster();
+  const { session } = useCluster();
   const { topic } = props;
   const [broker, setBroker] = createSignal("");
   const [edits, setEdits] = createSignal<Edits>({});
-  const [drainsFirst, setDrainsFirst] = createSignal(true);
-  const [progress, setProgress] = createSignal<DrainProgress | null>(null);
   const edit = (changes: Edits): void => void setEdits({ ...edits(), ...changes });
 
   const targets = createMemo(() => props.description.brokers.filter((at) => (broker() || at.broker) === at.broker));
@@ -115,16 +110,22 @@ export function EditDialog(props: {
     if (new Set(perBroker.map(({ rows }) => JSON.stringify(rows))).size === 1) return perBroker[0]?.rows ?? [];
     return perBroker.flatMap(({ broker, rows }) => rows.map((row) => ({ ...row, label: `${row.label} (${broker})` })));
   });
-  /** The cost of a shorter retention, which only the brokers know. Saving reports the error of a plan that fails. */
-  const [planWarnings] = createResource(
-    () => ({ attributes: change().attributes ?? {}, brokers: targets().map(({ broker }) => broker) }),
-    async ({ attributes, brokers }): Promise<readonly string[]> => {
-      if (!Object.keys(attributes).some((name) => name.startsWith("reserve."))) return [];
-      const plan = session.commands().then(({ operator }) => operator.planTopic(topic, { attributes }, { brokers }));
-      return (await plan.catch(() => undefined))?.warnings ?? [];
+  const isShrink = createMemo(() => results().some(({ before, after }) => after.readQueues < before.readQueues));
+  /** The effects that only the brokers know. Saving reports the error of a plan that fails. */
+  const [plan] = createResource(
+    () => ({ settings: change(), brokers: targets().map(({ broker }) => broker), isShrink: isShrink() }),
+    async ({ settings, brokers, isShrink }): Promise<TopicPlan | undefined> => {
+      const setsRetention = Object.keys(settings.attributes ?? {}).some((name) => name.startsWith("reserve."));
+      if (!setsRetention && !isShrink) return undefined;
+      const planned = session.commands().then(({ operator }) => operator.planTopic(topic, settings, { brokers }));
+      return planned.catch(() => undefined);
     },
-    { initialValue: [] },
+    { initialValue: undefined },
   );
+  const planWarnings = (): readonly string[] =>
+    (plan.latest?.warnings ?? []).filter((warning) => !warning.startsWith("note: the removed queues"));
+  /** The number of messages that Apache's brokers would make unreadable. */
+  const unreadable = (): number => plan.latest?.unreadableMessages ?? 0;
   const warnings = (): string[] => {
     const any = (test: (before: TopicSettings, after: TopicSettings) => unknown): boolean =>
       results().some(({ before, after }) => test(before, after));
@@ -135,65 +136,35 @@ export function EditDialog(props: {
       any((before, after) => before.perm & ~after.perm & READ) && s().blocksConsumers,
       any((before, after) => unread(after) > unread(before)) && s().unreadWrites,
       any((before, after) => isOrdered(after) && before.writeQueues !== after.writeQueues) && s().movesKeys,
-      ...planWarnings.latest.map((warning) => warning.replace(/^warning: (.)/, (_, first) => first.toUpperCase())),
+      ...planWarnings().map((warning) => warning.replace(/^warning: (.)/, (_, first) => first.toUpperCase())),
     ].filter((warning) => warning !== false);
   };
 
-  const shrunk = createMemo(() => results().filter(({ before, after }) => after.readQueues < before.readQueues));
-  const shrink = (): Shrink => ({ topic, brokers: shrunk().map((at) => at.broker), queues: change().readQueues ?? 0 });
-  const unreadable = (): number =>
-    countMessages(
-      props.description.queues.filter(({ queue }) =>
-        shrunk().some(
-          ({ broker, before, after }) =>
-            broker === queue.broker && after.readQueues <= queue.id && queue.id < before.readQueues,
-        ),
-      ),
-    );
-  /** A drain cannot end while producers write to the queues that it removes. */
-  const canDrain = (): boolean => shrunk().every(({ after }) => after.writeQueues <= after.readQueues);
-  const isDrain = (): boolean => shrunk().length > 0 && drainsFirst() && canDrain();
-
   /** Applies a change if the brokers' queue counts are still those that the consequences were computed from. */
   const apply = async (settings: Partial<TopicSettings>, shown: ReturnType<typeof results>): Promise<void> => {
+    const isConfirmed = unreadable() > 0;
     const { operator } = await session.commands();
     try {
       const plan = await operator.planTopic(topic, settings, { brokers: shown.map(({ broker }) => broker) });
       const isStale = plan.brokers.some(
         ({ broker, before }) => before?.readQueues !== shown.find((at) => at.broker === broker)?.before.readQueues,
       );
+      if (plan.unreadableMessages > 0 && !isConfirmed) throw new Error(s().shrinkTitle(plan.unreadableMessages));
       if (isStale && (settings.readQueues ?? settings.writeQueues)) throw new Error(s().stale);
       assertComplete(await operator.applyTopic(plan));
     } finally {
       props.onChanged();
     }
   };
-  const save = async (signal: AbortSignal): Promise<void> => {
-    const [settings, shown, removal] = [change(), results(), shrink()];
+  const save = async (): Promise<void> => {
+    const shown = results();
     const missed = broker() ? [] : props.description.failures;
-    if (isDrain()) {
-      const { writeQueues } = settings;
-      if (writeQueues !== undefined) await apply({ writeQueues }, shrunk());
-      setProgress({ routeWaitMs: Number.POSITIVE_INFINITY, groups: [], error: null });
-      try {
-        await waitUntilDrained(async () => (await session.commands()).operator, removal, setProgress, signal);
-      } catch {
-        return toast(s().drainCanceled(topic), "warn");
-      }
-    }
-    await apply(settings, shown).finally(() => setProgress(null));
+    await apply(change(), shown);
     assertComplete({ servers: shown.map(({ broker }) => broker), failures: missed });
     toast(s().saved(topic));
   };
-  const cli = (): Word[][] => {
-    const update = (settings: Partial<TopicSettings>): Word[] => [
-      ["topic", "update", topicArgument(topic)],
-      settingFlags(settings, broker()),
-    ];
-    const { writeQueues } = change();
-    if (!isDrain()) return diff().length > 0 ? [update(change())] : [];
-    return [...(writeQueues === undefined ? [] : [update({ writeQueues })]), update(change())];
-  };
+  const cli = (): Word[][] =>
+    diff().length > 0 ? [[["topic", "update", topicArgument(topic)], settingFlags(change(), broker())]] : [];
 
   const queueField = (label: () => string, ...keys: [QueueSetting, ...QueueSetting[]]): JSX.Element => (
     <TextField
@@ -271,38 +242,31 @@ export function EditDialog(props: {
           </Notice>
         )}
       </For>
-      <Show when={shrunk().length > 0}>
-        <ShrinkChoice
-          queues={shrunk().reduce((sum, { before, after }) => sum + before.readQueues - after.readQueues, 0)}
-          messages={unreadable()}
-          groups={lagInRemovedQueues(monitor.groups() ?? [], shrink())}
-          canDrain={canDrain()}
-          drainsFirst={isDrain()}
-          onChange={setDrainsFirst}
-        />
+      <Show when={unreadable() > 0}>
+        <Notice tone="warn" title={s().shrinkTitle(unreadable())} testid="consequence">
+          {s().shrinkHides}
+        </Notice>
+      </Show>
+      <Show when={isShrink() && plan.latest?.unreadableMessages === 0}>
+        <Notice tone="info" testid="consequence">
+          {s().shrinkKeeps}
+        </Notice>
       </Show>
     </>
   );
-  const submitLabel = (): string => {
-    if (shrunk().length === 0) return common().save;
-    return isDrain() ? s().drainSubmit : s().immediate;
-  };
   return (
     <FormDialog
       needs={NEEDS.saveTopic(topic)}
       title={s().editTopic(topic)}
-      submitLabel={submitLabel()}
-      danger={shrunk().length > 0 && !isDrain()}
+      submitLabel={common().save}
+      danger={unreadable() > 0}
       disabled={isInvalid() || diff().length === 0}
-      confirmName={shrunk().length > 0 && progress() === null ? topic : undefined}
+      confirmName={unreadable() > 0 ? topic : undefined}
       cli={cli()}
-      cliNote={isDrain() ? s().drainCli : ""}
       onSubmit={save}
       onClose={props.onClose}
     >
-      <Show when={progress()} fallback={untrack(fields)}>
-        {(current) => <DrainStatus progress={current()} />}
-      </Show>
+      {untrack(fields)}
     </FormDialog>
   );
 }

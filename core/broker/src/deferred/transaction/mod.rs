@@ -9,8 +9,8 @@
 //!
 //! The broker sends transaction checks in rounds. Each round visits all open messages. The broker does not store how
 //! often it has checked a message. Instead, it counts the rounds since the message's first check was due. A restart
-//! resets the count. So does a round in which no gRPC producer of the message's topic can be asked, because these
-//! clients can take longer to reopen their Telemetry stream than all rounds last.
+//! resets the count. So does a round in which no producer of the message's group can be asked, so a transaction stays
+//! open for as long as its producers are away.
 
 pub mod requests;
 
@@ -116,8 +116,7 @@ pub struct Transactions {
     saved: QueueOffset,
     /// The start times of recent rounds of transaction checks, newest first.
     rounds: VecDeque<Unix>,
-    /// By gRPC producer group, the start of the latest of `rounds` in which no producer could be asked.
-    #[cfg(feature = "grpc")]
+    /// By producer group, the start of the latest of `rounds` in which no producer could be asked.
     unasked: OrdMap<String, Unix>,
     /// The half topic offsets that remain in the current round of transaction checks.
     round: Range<QueueOffset>,
@@ -150,7 +149,6 @@ impl Transactions {
             snapshot: None,
             saved: open.start,
             rounds: VecDeque::new(),
-            #[cfg(feature = "grpc")]
             unasked: OrdMap::new(),
             round: 0..0,
             round_started_at: None,
@@ -285,7 +283,6 @@ impl Transactions {
             self.round_started_at = Some(now.mono);
             self.rounds.push_front(now.wall);
             self.rounds.truncate(max_checks + 1);
-            #[cfg(feature = "grpc")]
             self.unasked.retain(|_, round| self.rounds.contains(round));
             self.round = self.next..queue.end;
         }
@@ -323,15 +320,19 @@ impl Transactions {
     }
 
     /// Records that the current round found no producer of `group` to ask.
-    #[cfg(feature = "grpc")]
     pub fn mark_unasked(&mut self, group: &str) {
         self.unasked.extend(self.newest_round().map(|round| (group.into(), round)));
     }
 
     /// Returns the start of the latest recent round that found no producer of `group` to ask.
-    #[cfg(feature = "grpc")]
     pub fn last_unasked_round(&self, group: &str) -> Option<Unix> {
         self.unasked.get(group).copied()
+    }
+
+    /// Returns a producer group that had no producer to ask in the current or the previous round.
+    pub fn absent_group(&self) -> Option<&str> {
+        let is_recent = |round: &Unix| self.rounds.iter().take(2).any(|recent| recent == round);
+        self.unasked.iter().find(|(_, round)| is_recent(round)).map(|(group, _)| &**group)
     }
 
     /// Returns how many rounds of transaction checks started at or after the Unix time `due`. A round is one scan over

@@ -2,8 +2,8 @@
 //! commit appends the message to its original queue. Either outcome appends an op record to [`OP_TOPIC`] that marks the
 //! half message as resolved, in Apache RocketMQ's format.
 //!
-//! The broker checks unresolved transactions with their producers in rounds. A half message that reaches the check
-//! limit is discarded to `TRANS_CHECK_MAX_TIME_TOPIC`, where operators can inspect it. `deferred::transaction` tracks
+//! The broker checks unresolved transactions with their producers in rounds. A half message whose producers have
+//! received the maximum number of checks is discarded to `TRANS_CHECK_MAX_TIME_TOPIC`, where operators can inspect it. `deferred::transaction` tracks
 //! the open transactions.
 //!
 //! Invariants (DEL-5):
@@ -31,7 +31,7 @@ use skylark_core::record::properties::{
     self, CHECK_IMMUNITY, CHECK_TIMES, PGROUP, REAL_QID, REAL_TOPIC, SystemProperties, UNIQ_KEY,
 };
 use skylark_core::record::{NewRecord, Record, offset_id, parse_offset_id, sys_flag, tag_code};
-use skylark_core::time::{Instant, Now, Unix};
+use skylark_core::time::{Instant, Now};
 use skylark_core::wire::codes::{Code, request};
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::{Body, ProducerRequest, Request};
@@ -257,14 +257,12 @@ impl<S: Store> Broker<S> {
                     broker.skip_undeliverable(record.position);
                     return None;
                 }
-                #[cfg(feature = "grpc")]
-                if let Some(group) = grpc_group(record)
-                    && broker.select_producer(record, 1).0.is_none()
-                {
-                    broker.deferred.transactions.mark_unasked(group);
+                let is_due = broker.previous_check_count(record).is_some();
+                if is_due && broker.select_producer(record, 1).0.is_none() {
+                    broker.deferred.transactions.mark_unasked(producer_group(record));
                 }
                 let times = broker.previous_check_count(record);
-                stays_open = times.is_none_or(|times| !broker.should_discard_half(record, times));
+                stays_open = times.is_none_or(|times| times < broker.config.transaction_check_max);
                 match times {
                     Some(times) if stays_open => broker.send_transaction_check(record, times + 1),
                     Some(times) => {
@@ -309,21 +307,10 @@ impl<S: Store> Broker<S> {
     /// and is added to the count stored in the message. `skip_latest` excludes the latest scan.
     fn check_rounds_for(&self, half: &Record<'_>, skip_latest: bool) -> usize {
         let due = self.first_check_time(half);
-        let due = self.last_unasked_round(half).map_or(due, |round| due.max(round.0.saturating_add(1)));
+        let unasked = self.deferred.transactions.last_unasked_round(producer_group(half));
+        let due = unasked.map_or(due, |round| due.max(round.0.saturating_add(1)));
         let rounds = self.deferred.transactions.rounds_since(due, skip_latest);
         rounds + int_property(half, CHECK_TIMES).unwrap_or(0).max(0) as usize
-    }
-
-    /// Returns the latest round that restarted the check count of a gRPC producer's half message.
-    #[cfg_attr(
-        not(feature = "grpc"),
-        expect(clippy::unused_self, unused_variables, reason = "only gRPC has such rounds")
-    )]
-    fn last_unasked_round(&self, half: &Record<'_>) -> Option<Unix> {
-        #[cfg(feature = "grpc")]
-        return self.deferred.transactions.last_unasked_round(grpc_group(half)?);
-        #[cfg(not(feature = "grpc"))]
-        None
     }
 
     /// Returns the earliest time at which a half message may be checked, as a Unix time in milliseconds.
@@ -331,15 +318,6 @@ impl<S: Store> Broker<S> {
         let immunity = int_property(half, CHECK_IMMUNITY).filter(|seconds| *seconds >= 0);
         let immunity = immunity.map(|seconds| seconds.saturating_mul(1000));
         half.stored_at.0.saturating_add(immunity.unwrap_or(self.config.transaction_timeout as i64))
-    }
-
-    /// Returns whether the broker should give up on a half message after `times` transaction checks. It gives up at the
-    /// configured maximum number of checks. After at least one check, it also gives up once the message is older than
-    /// the retention period.
-    fn should_discard_half(&self, half: &Record<'_>, times: usize) -> bool {
-        let retention_ms = i64::from(self.config.retention.reserved_hours) * 3_600_000;
-        let was_due = times > 0 || self.last_unasked_round(half).is_some();
-        times >= self.config.transaction_check_max || was_due && self.now.wall.0 - half.stored_at.0 > retention_ms
     }
 
     /// Sends a transaction check to a producer in the message's group. If no authorized producer is connected, the next
@@ -380,8 +358,7 @@ impl<S: Store> Broker<S> {
     /// the transaction is still running. Another producer would find no trace of it and roll it back. The last check
     /// before the message is discarded prefers another producer, in case the sender cannot answer.
     fn select_producer(&self, half: &Record<'_>, times: usize) -> (Option<ConnId>, usize) {
-        let get = |name| properties::get(half.properties, name);
-        let group = get(PGROUP).unwrap_or_default();
+        let group = producer_group(half);
         let prefers_sender = times == 1 || times < self.config.transaction_check_max;
         let (ip, port) = (half.born_host.ip().to_canonical(), half.born_host.port());
         let (mut fallback, mut candidates) = (None, 0);
@@ -448,6 +425,17 @@ impl<S: Store> Broker<S> {
         }
     }
 
+    /// Adds the runtime info about transactions that need an operator.
+    pub(crate) fn describe_transactions(&self, add: &mut dyn FnMut(&str, String)) {
+        if let Some(count @ 1..) = self.tables.topics.get(DISCARD_TOPIC).map(|topic| self.count_unconsumed(topic, 0)) {
+            add("abandonedTransactions", count.to_string());
+        }
+        let transactions = &self.deferred.transactions;
+        if let Some(group) = transactions.absent_group().filter(|_| transactions.len(self.log.queues()) > 0) {
+            add("absentProducerGroup", group.into());
+        }
+    }
+
     /// Reopens a discarded half message so that transaction checks resume.
     pub(crate) fn resume_check(&mut self, now: Now, resume: ResumeCheck) -> HandlerResult<S::LogSlice> {
         let error = |reason: &str| {
@@ -486,11 +474,8 @@ impl<S: Store> Broker<S> {
     }
 }
 
-/// Returns the producer group of a half message from a gRPC producer, which is the name of its topic.
-#[cfg(feature = "grpc")]
-fn grpc_group<'a>(half: &Record<'a>) -> Option<&'a str> {
-    let get = |name| properties::get(half.properties, name);
-    get(PGROUP).filter(|group| get(REAL_TOPIC) == Some(group))
+fn producer_group<'a>(half: &Record<'a>) -> &'a str {
+    properties::get(half.properties, PGROUP).unwrap_or_default()
 }
 
 fn int_property(record: &Record<'_>, name: &str) -> Option<i64> {

@@ -65,6 +65,14 @@ impl RestartableBroker {
         assert!(matches!(self.request(Request::Heartbeat(heartbeat)), Some(Reply::HeartbeatDone { .. })));
     }
 
+    /// Runs for `ms`, a multiple of 30 s, while a producer sends heartbeats.
+    fn run_with_producer(&mut self, ms: u64) {
+        for _ in 0..ms / 30_000 {
+            self.join_producer();
+            self.run(30_000);
+        }
+    }
+
     /// Drains the transaction checks sent to producers, and returns each one's key, half message and check count.
     fn take_checks(&mut self) -> Vec<(String, Half, String)> {
         let decode = |frame: Frame<'_>| match Request::decode(&frame).expect("a valid request") {
@@ -197,9 +205,9 @@ fn unresolved_transaction_is_checked_then_discarded() {
     assert_eq!(node.end_transaction(a, "a", 0), Some(Reply::Done), "an unknown outcome is accepted");
     node.run(30_000);
     assert_eq!(node.take_checks(), [("a".into(), a, "2".into()), ("c".into(), c, "1".into())]);
-    node.run(60_000);
+    node.run_with_producer(60_000);
     assert_eq!((node.bodies("T"), node.bodies(DISCARDED)), (vec!["b".into()], vec!["a".into()]));
-    node.run(60_000);
+    node.run_with_producer(60_000);
     assert_eq!(node.bodies(DISCARDED), ["a", "c"]);
     node.events.retain(|event| matches!(event, ServerEvent::TransactionDiscarded { .. }));
     assert_eq!(
@@ -228,6 +236,33 @@ fn unresolved_transaction_is_checked_then_discarded() {
         let times = properties::get(&text, "TRANSACTION_CHECK_TIMES");
         assert_eq!(times, Some("1"), "{body:?} carries its check count");
     }
+}
+
+#[test]
+fn transaction_stays_open_while_no_producer_can_be_asked() {
+    // This test covers guarantee DEL-5.
+    let mut node = RestartableBroker::new();
+    node.broker.config.transaction_check_max = 2;
+    node.broker.config.retention.reserved_hours = 1;
+    let findings = |node: &RestartableBroker| {
+        let mut found = Vec::new();
+        node.broker.describe_transactions(&mut |key, value| found.push(format!("{key}={value}")));
+        found
+    };
+    let (a, b) = (node.send_half("a"), node.send_half("b"));
+    node.run(2 * 3_600_000);
+    assert_eq!(findings(&node), ["absentProducerGroup=P"]);
+
+    node.join_producer();
+    node.run(30_000);
+    assert_eq!(node.take_checks(), [("a".into(), a, "1".into()), ("b".into(), b, "1".into())]);
+    assert_eq!(node.end_transaction(a, "a", COMMIT), Some(Reply::Done));
+    node.run(60_000);
+    assert_eq!((node.bodies("T"), node.bodies(DISCARDED)), (vec!["a".into()], vec!["b".into()]));
+    assert_eq!(findings(&node), ["abandonedTransactions=1"]);
+    let queue = QueueRef { topic: DISCARDED, queue_id: 0 };
+    node.request(Request::UpdateOffset { group: "review", queue, offset: 1, last_read: None });
+    assert_eq!(findings(&node), [""; 0]);
 }
 
 #[test]
@@ -364,7 +399,7 @@ fn open_transactions_use_no_memory_and_gaps_are_limited() {
     assert_eq!(node.broker.deferred.transactions.open_and_gaps(2_000), (1_000, 1_000));
     let half = [("TRAN_MSG", "true"), ("PGROUP", "P")];
     assert!(matches!(node.send("x", &half), Reply::Refused(refusal) if refusal.code == Code::SYSTEM_BUSY));
-    node.run(600_000);
+    node.run_with_producer(600_000);
     assert_eq!(node.broker.deferred.transactions.open_and_gaps(2_000), (0, 0));
     assert_eq!(node.bodies(DISCARDED).len(), 1_000);
     node.send_half("x");

@@ -228,7 +228,9 @@ fn a_retry_topic_that_lost_its_queues_gets_them_back_while_they_have_retries() {
     fail_all(&mut node);
     node.broker.config.separate_retry_queues = false;
     for (expected, queues) in [("5@5", 6), ("", 1)] {
-        node.request(Request::UpdateTopic { config: topics::plain_config(RETRY, 1, 6) });
+        // A crash can lose the change that added the queues.
+        let now = node.now;
+        node.broker.set_topic(now, topics::plain_config(RETRY, 1, 6));
         assert_eq!(consume_all(&mut node), expected);
         assert_eq!(retry_queues(&node), (queues, queues));
     }

@@ -15,7 +15,7 @@ use crate::args::name::TopicName;
 use crate::commands::scope::{
     BrokerFilter, Cluster, Scope, broker_names, not_found, parse_attribute, print_notes, print_sentence,
 };
-use crate::terminal::confirm::{Confirmation, can_ask};
+use crate::terminal::confirm::Confirmation;
 use crate::terminal::table::{Cell, Table, Tone};
 use crate::terminal::{CommandError, pluralize};
 
@@ -94,14 +94,12 @@ impl Change {
         let has_skipped = !self.scope.json && cluster.skip_brokers_without_master();
         let has_skipped = has_skipped || !cluster.absent_brokers().await.is_empty();
         let plan = cluster.plan_topic_change(topic, &self.change(), true).await;
-        // Scripts have always been able to shrink a topic with this command, so only a terminal is asked.
-        let confirmation = Confirmation { yes: self.confirmation.yes || !can_ask(), ..self.confirmation };
-        let (updates, shortened) = self.apply(&cluster, plan, confirmation).await?;
+        let (updates, shortened) = self.apply(&cluster, plan).await?;
         self.scope.report(&cluster, self.json(&updates, &shortened), || {
             let Some(first) = updates.first() else { return };
             let queues = first.after.read_queues;
             let is_uniform = updates.iter().all(|at| (at.after.read_queues, at.after.write_queues) == (queues, queues));
-            if confirmation.dry_run || !is_uniform {
+            if self.confirmation.dry_run || !is_uniform {
                 return self.print_updates(&updates);
             }
             let names: Vec<_> = updates.iter().map(|update| &*update.broker.name).collect();
@@ -134,7 +132,7 @@ impl Change {
         if plan.is_empty() {
             return Err(not_found(&cluster, "topic", topic));
         }
-        let (updates, shortened) = self.apply(&cluster, plan, self.confirmation).await?;
+        let (updates, shortened) = self.apply(&cluster, plan).await?;
         self.scope.report(&cluster, self.json(&updates, &shortened), || self.print_updates(&updates))
     }
 
@@ -150,13 +148,12 @@ impl Change {
         }
     }
 
-    /// Asks for confirmation if the plan removes read queues, and applies it. Returns the updates that succeeded, or the
+    /// Asks for confirmation if the plan makes messages unreadable, and applies it. Returns the updates that succeeded, or the
     /// plan in a dry run, and the effect of a shorter retention.
     async fn apply(
         &self,
         cluster: &Cluster,
         plan: Vec<TopicUpdate>,
-        confirmation: Confirmation,
     ) -> Result<(Vec<TopicUpdate>, Value), CommandError> {
         let topic = self.topic.get();
         let has_unread_queues = |update: &&TopicUpdate| update.after.write_queues > update.after.read_queues;
@@ -171,14 +168,13 @@ impl Change {
         }
         self.keys.warn(cluster, &plan).await;
         let shortening = cluster.shortening(&plan).await;
-        // `create` implies --yes for scripts, which must not skip the recovery period.
         let is_final = self.confirmation.yes;
         print_notes(shortening.iter().map(|it| it.describe(is_final)).collect());
         let shortened = shortening.map_or(Value::Null, |it| it.to_json(is_final));
         if let Some(effect) = shrink_effect(&plan) {
-            confirmation.ask(&format!("This removes {effect} from topic {topic}."), topic)?;
+            self.confirmation.ask(&format!("This removes {effect} from topic {topic}."), topic)?;
         }
-        if confirmation.dry_run {
+        if self.confirmation.dry_run {
             return Ok((plan, shortened));
         }
         let updates = self.keys.apply(&self.scope, cluster, vec![plan.clone()]).await?;
@@ -187,8 +183,8 @@ impl Change {
             cluster.end_recovery(&updates).await;
         }
         cluster.warn_of_effects(&plan).await;
-        let removed = updates.iter().flat_map(|update| update.removed_queues.iter().copied());
-        print_notes(unreadable_queues_warning(topic, removed).into_iter().collect());
+        let unreadable = updates.iter().map(|update| update.unreadable_messages).sum();
+        print_notes(unreadable_queues_warning(topic, unreadable).into_iter().collect());
         Ok((updates, shortened))
     }
 
@@ -198,7 +194,7 @@ impl Change {
                 "broker": update.broker.name,
                 "before": update.before.as_ref().map(config_json),
                 "after": config_json(&update.after),
-                "unreadableMessages": update.removed_queues.iter().sum::<u64>(),
+                "unreadableMessages": update.unreadable_messages,
             })
         };
         let brokers: Value = updates.iter().map(broker).collect();
@@ -228,12 +224,12 @@ impl Change {
     }
 }
 
-/// Describes the read queues that a plan removes, if any.
+/// Describes the read queues that a plan removes, if that makes messages unreadable.
 fn shrink_effect(plan: &[TopicUpdate]) -> Option<String> {
     let removed = |update: &TopicUpdate| Some((update.before.as_ref()?.read_queues - update.after.read_queues).max(0));
     let queues: i32 = plan.iter().filter_map(removed).sum();
-    let messages: u64 = plan.iter().flat_map(|update| &update.removed_queues).sum();
-    (queues > 0).then(|| format!("{} with {}", pluralize(queues, "read queue"), pluralize(messages, "message")))
+    let messages: u64 = plan.iter().map(|update| update.unreadable_messages).sum();
+    (messages > 0).then(|| format!("{} with {}", pluralize(queues, "read queue"), pluralize(messages, "message")))
 }
 
 impl Delete {
