@@ -188,6 +188,7 @@ fn commands_warn_about_side_effects() {
     assert!(done.contains("2 read and 2 write queues (permission 4)"), "{done}");
     let (done, _) = update(&["-w", "3"]);
     assert!(done.contains("3 read and 3 write queues (permission 4)"), "{done}");
+    update(&["-p", "6"]);
     let (bodies, _) = run_ok(&["consume", "T", "--from", "earliest", "--count", "4"]);
     assert_eq!(bodies.lines().count(), 4, "{bodies}");
 

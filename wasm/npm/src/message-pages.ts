@@ -28,7 +28,10 @@ type Queues = Pick<MergeRequest<unknown>, "topic" | "sources" | "failures">;
 /** Returns the queues of a topic that consumers can read. */
 function readableQueues({ brokers, queues }: TopicDescription): Source[] {
   return brokers.flatMap(({ broker, address, settings }) => {
-    const readable = queues.filter(({ queue }) => queue.broker === broker && queue.id < settings.readQueues);
+    const own = queues.filter(({ queue }) => queue.broker === broker);
+    // A broker lists more than its write queues only if it reads them, as it does removed queues until they are consumed.
+    const readable =
+      own.length > settings.writeQueues ? own : own.filter(({ queue }) => queue.id < settings.readQueues);
     return readable.map(({ queue, minOffset, maxOffset, lastStoredAt }) => {
       const stored = { start: minOffset, end: maxOffset };
       return { broker, address, id: queue.id, stored, ranges: [stored], lastStoredAt };

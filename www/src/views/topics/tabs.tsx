@@ -51,7 +51,8 @@ export function QueuesTab(props: TabProps): JSX.Element {
       cell: (row) => (
         <>
           <a href={href(to(row()))}>{id(row())}</a>{" "}
-          {isBeyond(row(), "readQueues") && <Badge tone="bad">{s().notRead}</Badge>}
+          {/* A listed queue beyond both counts is removed, and stays readable until it is consumed. */}
+          {isBeyond(row(), "readQueues") && !isBeyond(row(), "writeQueues") && <Badge tone="bad">{s().notRead}</Badge>}
           {isBeyond(row(), "writeQueues") && <Badge tone="warn">{s().notWritten}</Badge>}
         </>
       ),
