@@ -15,11 +15,14 @@ use crate::prelude::*;
 use crate::time::Unix;
 
 const HOUR_MS: i64 = 3_600_000;
+const DEFAULT_RESERVED_HOURS: u32 = 72;
+
 /// The retention settings, which mirror Apache RocketMQ's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetentionPolicy {
-    /// Hours after its last modification at which a segment expires. Java: `fileReservedTime`. Default: 72.
-    pub reserved_hours: u32,
+    /// Hours after its last modification at which a segment expires. Java: `fileReservedTime`. If it is unset, a
+    /// segment expires after 72 hours, but its owed messages do not.
+    pub reserved_hours: Option<u32>,
     /// Bit mask of the local hours in which expired segments are deleted; bit 0 is midnight. Java: `deleteWhen`.
     /// Default: 04:00.
     pub delete_when: u32,
@@ -31,8 +34,9 @@ pub struct RetentionPolicy {
     pub forced: u8,
     /// Disk usage in percent above which sends are rejected. Java: `diskSpaceWarningLevelRatio`. Default: 90.
     pub warning: u8,
-    /// Whether unexpired segments may be deleted at all. Java: `cleanFileForciblyEnable`. Default: true.
-    pub clean_forcibly: bool,
+    /// Whether unexpired segments may be deleted at all. Java: `cleanFileForciblyEnable`. If it is unset, they
+    /// may, but their owed messages may not.
+    pub clean_forcibly: Option<bool>,
     /// Maximum number of segments to delete in one retention run. Java: `deleteFileBatchMax`. Default: 10.
     pub batch: u32,
     /// Interval between retention runs, in ms. Java: `cleanResourceInterval`. Default: 10,000.
@@ -46,12 +50,12 @@ pub struct RetentionPolicy {
 impl Default for RetentionPolicy {
     fn default() -> Self {
         Self {
-            reserved_hours: 72,
+            reserved_hours: None,
             delete_when: 1 << 4,
             max_used: 75,
             forced: 85,
             warning: 90,
-            clean_forcibly: true,
+            clean_forcibly: None,
             batch: 10,
             interval: 10_000,
             expires: !cfg!(target_family = "wasm"),
@@ -162,6 +166,31 @@ enum DiskPressure {
 }
 
 impl RetentionPolicy {
+    /// Returns the time after its last modification at which a segment expires, in hours.
+    pub fn hours(&self) -> u32 {
+        self.reserved_hours.unwrap_or(DEFAULT_RESERVED_HOURS)
+    }
+
+    /// Returns the same time in ms.
+    pub fn reserved_ms(&self) -> i64 {
+        i64::from(self.hours()) * HOUR_MS
+    }
+
+    /// Returns whether unexpired segments may be deleted.
+    pub fn can_force(&self) -> bool {
+        self.clean_forcibly != Some(false)
+    }
+
+    /// Returns whether the operator has asked for owed messages to expire with their segments.
+    pub fn expires_owed(&self) -> bool {
+        self.expires && self.reserved_hours.is_some()
+    }
+
+    /// Returns whether the operator has asked for owed messages to be deleted when space is short.
+    pub fn evicts_owed(&self) -> bool {
+        self.clean_forcibly == Some(true)
+    }
+
     fn pressure(&self, space: Option<DiskSpace>) -> DiskPressure {
         let clamp = |value: u8, (low, high): (u8, u8)| value.clamp(low, high);
         match space.map(DiskSpace::used_percent) {
@@ -193,13 +222,12 @@ impl RetentionPolicy {
         let first = input.start.0 / input.segment;
         let is_expired = |index: u64| {
             let modified = input.usage.modified.iter().find(|(start, _)| start.0 / input.segment == index);
-            modified
-                .is_some_and(|(_, modified_at)| input.now - *modified_at >= i64::from(self.reserved_hours) * HOUR_MS)
+            modified.is_some_and(|(_, modified_at)| input.now - *modified_at >= self.reserved_ms())
         };
         let expired = (0..self.deletable(input)).take_while(|n| is_expired(first + n)).count() as u64;
         let (new_start, reason) = if expired > 0 && (scheduled || high_usage) {
             (input.start_without(expired), if scheduled { Reason::Time } else { Reason::Disk })
-        } else if under_pressure && self.clean_forcibly {
+        } else if under_pressure && self.can_force() {
             (self.forced_start(input), Reason::Forced)
         } else {
             (input.start, Reason::Time)
@@ -321,7 +349,7 @@ mod tests {
             "deletes only enough to reach the threshold"
         );
         assert_eq!(evaluate(&policy, &disk_usage(&unexpired, 91)), (5, Reason::Forced, Some(true)), "never the newest");
-        let no_forced = RetentionPolicy { clean_forcibly: false, ..RetentionPolicy::default() };
+        let no_forced = RetentionPolicy { clean_forcibly: Some(false), ..RetentionPolicy::default() };
         assert_eq!(evaluate(&no_forced, &disk_usage(&unexpired, 91)), (0, Reason::Time, Some(true)));
         let unreadable = DiskUsage { queues: None, ..disk_usage(&expired, 10) };
         assert_eq!(evaluate(&policy, &unreadable), (2, Reason::Disk, Some(false)));

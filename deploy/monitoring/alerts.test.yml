@@ -127,7 +127,29 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: c, node_id: a, instance: b0}
             exp_annotations:
-              summary: "The disk of b0 is over 80% full. Enlarge it, or lower fileReservedTime."
+              summary: "The disk of b0 is over 80% full. Enlarge it, or release the backlogs that `skylark status` names."
+
+  - interval: 1m
+    input_series:
+      - series: 'skylark_backlog_bytes{cluster="c",node_id="a",instance="b0",topic="T",consumer_group="G"}'
+        values: 2048x19 4096x40
+      - series: 'skylark_backlog_limit_bytes{cluster="c",node_id="a",instance="b0",topic="T",consumer_group="G"}'
+        values: 4096x60
+    alert_rule_test:
+      - {alertname: SkylarkBacklogKept, eval_time: 9m, exp_alerts: []}
+      - alertname: SkylarkBacklogKept
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: c, node_id: a, instance: b0, topic: T, consumer_group: G}
+            exp_annotations:
+              summary: "a keeps 2kiB of topic T for group G. `skylark status` has its share of the store, and the command that releases it."
+      - {alertname: SkylarkBacklogNearlyFull, eval_time: 19m, exp_alerts: []}
+      - alertname: SkylarkBacklogNearlyFull
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: c, node_id: a, instance: b0, topic: T, consumer_group: G}
+            exp_annotations:
+              summary: "a refuses sends to topic T, or soon will. `skylark status` has the command that releases its backlog."
 
   - interval: 1m
     input_series:

@@ -63,15 +63,29 @@ groups:
         annotations:
           summary: "Replica {{ $labels.slave }} of {{ $labels.node_id }} lags by more than 256 MiB. Check its network and disk."
 
-      # Above 85% (diskSpaceCleanForciblyRatio), the broker deletes messages before they expire.
+      # Above 85% (diskSpaceCleanForciblyRatio), the broker deletes consumed messages before they expire.
       - alert: SkylarkDiskFilling
         expr: skylark_disk_used_percent > 80
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.instance }} is over 80% full. Enlarge it, or lower fileReservedTime."
+          summary: "The disk of {{ $labels.instance }} is over 80% full. Enlarge it, or release the backlogs that `skylark status` names."
 
-      # At the limit, the broker deletes the oldest history, or refuses sends with whenLogFull=keepHistory.
+      # A broker reports only the backlogs that are old or large.
+      - alert: SkylarkBacklogKept
+        expr: skylark_backlog_bytes
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node_id }} keeps {{ $value | humanize1024 }}B of topic {{ $labels.topic }}{{ with $labels.consumer_group }} for group {{ . }}{{ end }}. `skylark status` has its share of the store, and the command that releases it."
+
+      - alert: SkylarkBacklogNearlyFull
+        expr: skylark_backlog_bytes >= 0.9 * skylark_backlog_limit_bytes
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node_id }} refuses sends to topic {{ $labels.topic }}, or soon will. `skylark status` has the command that releases its backlog."
+
+      # Near the limit, the broker refuses sends to the topics with the most history.
       - alert: SkylarkHistoryFilling
         expr: skylark_history_bytes > 0.7 * skylark_history_limit_bytes
         labels: {severity: warning}

@@ -181,7 +181,7 @@ fn a_dry_run_compares_the_settings() {
     assert!(
         migration.run("--allow delay-levels")["warnings"]
             .to_string()
-            .contains("fileReservedTime=72, but the source has 168")
+            .contains("fileReservedTime=default, but the source has 168")
     );
 }
 

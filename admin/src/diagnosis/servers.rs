@@ -7,7 +7,6 @@ use skylark_core::settings::format_size;
 use skylark_core::wire::body::losses::{Loss, LossCause};
 use skylark_core::wire::body::placement::READ;
 
-use super::group::unused_remedy;
 use super::probe::Failure;
 use super::replication::RaftGroup;
 use super::survey::{Broker, Details, Namesrv, ReplicaSet, Survey, WRITE, all_brokers, all_topics};
@@ -154,12 +153,10 @@ pub(super) fn check_broker(set: &ReplicaSet, broker: &Broker, problems: &mut Vec
     let used = details.disk_percent().unwrap_or_default();
     if is_disk_full(details) {
         let fault = format!("refuses messages, because its disk is {used}% full (diskSpaceWarningLevelRatio)");
-        report("disk-full", &fault, "free disk space, or lower fileReservedTime");
+        report("disk-full", &fault, "free disk space, or release the backlogs that this list names");
     } else if is_disk_nearly_full(details) {
-        let fault = format!(
-            "may delete unexpired messages or refuse new ones, because its disk is {used}% full (diskSpaceCleanForciblyRatio)"
-        );
-        report("disk-nearly-full", &fault, "free disk space, or lower fileReservedTime");
+        let fault = format!("may soon refuse messages, because its disk is {used}% full (diskSpaceCleanForciblyRatio)");
+        report("disk-nearly-full", &fault, "free disk space, or release the backlogs that this list names");
     }
     for (kind, fault, remedy) in bridges::cap_problems(details) {
         report(kind, &fault, remedy);
@@ -202,6 +199,7 @@ pub(super) fn check_broker(set: &ReplicaSet, broker: &Broker, problems: &mut Vec
         report("read-only", "is read-only in a NameServer's routes", &remedy);
     }
     if broker.is_master() {
+        problems.extend(backlog_problems(&server, address, details));
         problems.extend(history_warnings(&server, address, details));
         problems.extend(super::undelivered::warnings(&server, address, details));
     }
@@ -215,14 +213,32 @@ pub(super) fn check_broker(set: &ReplicaSet, broker: &Broker, problems: &mut Vec
     problems.extend(details.losses.iter().map(|loss| lost(&server, address, loss)));
 }
 
+/// A backlog is only a warning until it is about to stop the sends to its topic.
+fn backlog_problems(server: &str, address: &str, details: &Details) -> Vec<Problem> {
+    let problem = |(key, reason): (&String, &String)| {
+        let (level, topic) = key.split_once(", ")?;
+        let (kind, effect) = match level {
+            "backlog" => ("backlog-kept", "keeps a backlog in"),
+            "backlogNearlyFull" => ("backlog-nearly-full", "will soon refuse sends to"),
+            "backlogFull" => ("backlog-full", "refuses sends to"),
+            _ => return None,
+        };
+        let (cause, remedy) = reason.split_once("; ")?;
+        let message = format!("{server} {effect} topic {topic}, because {cause}");
+        let problem = Problem::degraded(kind, address, message, remedy).with("topic", topic);
+        Some(if level == "backlog" { problem.into_warning() } else { problem })
+    };
+    details.runtime.iter().filter_map(problem).collect()
+}
+
 fn history_warnings(server: &str, address: &str, details: &Details) -> Vec<Problem> {
     let mut warnings = Vec::new();
     let space = details.statistic::<u64>("historyBytes").zip(details.statistic::<u64>("historyLimitBytes"));
     if let Some((bytes, limit)) = space.filter(|(bytes, limit)| *bytes > limit / 100 * HISTORY_WARNING_PERCENT) {
-        let keeps = details.setting::<String>("whenLogFull").is_some_and(|value| value == "keepHistory");
-        let effect = if keeps { "refuses sends" } else { "deletes the oldest history" };
+        let drops = details.setting::<String>("whenLogFull").is_some_and(|value| value == "dropOldest");
+        let effect = if drops { "deletes the oldest history at" } else { "refuses sends before" };
         let (bytes, limit) = (format_size(bytes), format_size(limit));
-        let message = format!("{server} stores {bytes} of history, and {effect} at about {limit}");
+        let message = format!("{server} stores {bytes} of history, and {effect} about {limit}");
         warnings.push((
             "history-filling",
             message,
@@ -243,15 +259,13 @@ fn history_warnings(server: &str, address: &str, details: &Details) -> Vec<Probl
 
 fn lost(server: &str, address: &str, loss: &Loss) -> Problem {
     let Loss { group, topic, cause, messages, .. } = loss;
-    let problem = if loss.is_unused.is_some() {
-        let message = format!("{server} {loss}, but the group had not read that topic for two days");
-        Problem::degraded("unused-messages-lost", address, message, unused_remedy(group, topic))
-            .with_health(Health::Healthy)
-    } else {
-        let remedy = format!("{}; then run: skylark status --acknowledge", loss.explain().1);
-        let problem = Problem::degraded("messages-lost", address, format!("{server} {loss}"), remedy);
-        // A deploy that narrows a filter has the same effect.
-        if cause == LossCause::Unmatched.name() { problem.into_warning() } else { problem }
-    };
+    let remedy = format!("{}; then run: skylark status --acknowledge", loss.explain().1);
+    let problem = Problem::degraded("messages-lost", address, format!("{server} {loss}"), remedy);
+    // A deploy that narrows a filter has the first effect, and a topic that is used as a ring buffer has the second.
+    let is_expected = cause == LossCause::Unmatched.name()
+        || group.is_empty()
+            && loss.is_history.is_none()
+            && [LossCause::Cap, LossCause::Age].iter().any(|it| it.name() == cause);
+    let problem = if is_expected { problem.into_warning() } else { problem };
     problem.with("group", &**group).with("topic", &**topic).with("cause", &**cause).with("count", *messages)
 }

@@ -28,7 +28,8 @@ impl RuntimeSettings {
         }
         for change in table.settings.iter_mut().filter(|change| change.is_in_force()) {
             let Some(setting) = live_setting(&change.key) else { continue };
-            if (setting.get)(&startup) != change.configured || (setting.set)(config, &change.value).is_err() {
+            if configured_text(setting, &startup) != change.configured || (setting.set)(config, &change.value).is_err()
+            {
                 change.configured.clear();
                 is_changed = true;
             }
@@ -58,6 +59,15 @@ impl RuntimeSettings {
     fn is_in_force(&self, key: &str) -> bool {
         self.table.get(key).is_some_and(SettingOverride::is_in_force)
     }
+}
+
+/// Returns the text by which a later start notices an edit of a setting. An unset retention setting has the text of its
+/// value in effect, as in the tables that are already stored.
+pub fn configured_text(setting: &Setting<BrokerConfig>, startup: &BrokerConfig) -> String {
+    let mut config = startup.clone();
+    config.retention.reserved_hours = Some(startup.retention.hours());
+    config.retention.clean_forcibly = Some(startup.retention.can_force());
+    (setting.get)(&config)
 }
 
 /// Returns the setting with this key if it can change at runtime.

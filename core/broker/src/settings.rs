@@ -17,7 +17,7 @@ use crate::Broker;
 use crate::replication::raft::change::Change;
 #[cfg(feature = "raft")]
 use crate::replication::raft::pending::Row;
-use crate::saved_settings::live_setting;
+use crate::saved_settings::{configured_text, live_setting};
 
 impl<S: Store> Broker<S> {
     /// Returns the stored runtime values by key, including those that an edited configuration overrides.
@@ -64,7 +64,7 @@ impl<S: Store> Broker<S> {
     /// Applies and stores a change, unless the broker already has it or a later one. Returns the key if the value changed.
     pub(crate) fn apply_setting(&mut self, key: String, value: &str, version: u64) -> Option<&'static str> {
         let setting = live_setting(&key)?;
-        let configured = (setting.get)(&self.settings.startup);
+        let configured = configured_text(setting, &self.settings.startup);
         if !self.settings.table.insert(SettingOverride { key, value: value.into(), version, configured }) {
             return None;
         }

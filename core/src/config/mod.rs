@@ -104,7 +104,7 @@ impl Quota {
     }
 }
 
-/// Protects the messages of some topics from retention until a consumer group has committed them.
+/// Makes some topics owed to a consumer group before its first commit, and despite any retention.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hold {
     pub group: String,
@@ -112,31 +112,30 @@ pub struct Hold {
     pub topics: Vec<String>,
 }
 
-/// The broker's behavior when the log or the disk is full of messages that a [`Hold`] or a topic's retention protects.
+/// The broker's behavior when the log or the disk is full of owed messages or history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WhenLogFull {
-    /// Refuse new messages for a hold, but shorten a topic's history.
+    /// Refuse new messages.
     #[default]
     Refuse,
-    /// Refuse new messages for a topic's history too.
-    KeepHistory,
-    /// Delete the oldest segment, and count the held messages in it as dropped.
+    /// Delete the oldest messages, and report them as lost.
     DropOldest,
 }
 
 impl WhenLogFull {
-    /// Parses `refuse`, `keepHistory` or `dropOldest`. The error lists the valid values.
+    /// Parses `refuse` or `dropOldest`. `keepHistory` is another name of `refuse`. The error lists the valid values.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let mut values = [Self::Refuse, Self::KeepHistory, Self::DropOldest].into_iter();
-        let found = values.find(|value| value.name().eq_ignore_ascii_case(text));
-        found.ok_or_else(|| "refuse, keepHistory or dropOldest".into())
+        match &*text.to_ascii_lowercase() {
+            "refuse" | "keephistory" => Ok(Self::Refuse),
+            "dropoldest" => Ok(Self::DropOldest),
+            _ => Err("refuse or dropOldest".into()),
+        }
     }
 
     /// Returns the value as it is written in settings.
     pub fn name(self) -> &'static str {
         match self {
             Self::Refuse => "refuse",
-            Self::KeepHistory => "keepHistory",
             Self::DropOldest => "dropOldest",
         }
     }

@@ -62,16 +62,16 @@ crate::settings_with_tls! {
     "syncFlushTimeout" "" live sync_flush_timeout = number(100..=HOURS), "Time that a send waits for its flush before it returns FLUSH_DISK_TIMEOUT, in ms.";
     "flushConsumerOffsetInterval" "" live offset_interval = number(100..=HOURS), "Interval between saves of consumer offsets, in ms.";
 
-    "fileReservedTime" "" live retention.reserved_hours = number(0..=876_000), "Retention time in hours: a log segment expires this long after its last write.";
+    "fileReservedTime" "" live retention.reserved_hours = reserved_hours() as format_or_default, "Hours after its last write at which a log segment expires. With `default`, that is 72 hours, and owed messages never expire. With a number, they expire too.";
     "deleteWhen" "" live retention.delete_when = hours() as format_hours, "Hours of the day, in local time, at which expired segments are deleted, separated by `;`.";
     "diskMaxUsedSpaceRatio" "" live retention.max_used = number(percent_range(0)), "Disk usage in percent above which expired segments are deleted without waiting for the hour in deleteWhen.";
     "diskSpaceCleanForciblyRatio" "" live retention.forced = number(percent_range(1)), "Disk usage in percent above which the oldest segments are deleted before they expire.";
     "diskSpaceWarningLevelRatio" "" live retention.warning = number(percent_range(2)), "Disk usage in percent above which sends are refused.";
-    "cleanFileForciblyEnable" "" live retention.clean_forcibly = boolean(), "Allow deleting unexpired segments when the disk is nearly full, and messages that a group has not read at maxLogBytes.";
+    "cleanFileForciblyEnable" "" live retention.clean_forcibly = clean_forcibly() as format_or_default, "What a nearly full disk may delete before it expires: the messages that are not owed (`default`), nothing (false), or also owed messages (true, which applies at maxLogBytes too).";
     "deleteFileBatchMax" "" live retention.batch = number(1..=1000), "Maximum number of segments deleted in one retention run.";
     "cleanResourceInterval" "" live retention.interval = number(100..=HOURS), "Interval between retention runs, in ms.";
-    "maxLogBytes" "" fixed max_log_bytes = bytes(0..=1 << 50), "Maximum size of the commit log, such as 200M; 0 means unlimited. At the limit, the oldest segments are deleted before they expire. Must be at least two segments.";
-    "whenLogFull" "" live when_log_full = when_log_full() as format_when_log_full, "Behavior when the log or the disk is full of messages that a bridge has not sent yet, or that another hold protects: refuse (refuse new messages), keepHistory (also refuse them instead of shortening a topic's retention) or dropOldest (delete the oldest messages and count them).";
+    "maxLogBytes" "" fixed max_log_bytes = bytes(0..=1 << 50), "Maximum size of the commit log, such as 200M; 0 means unlimited. At the limit, the broker deletes the oldest messages that are not owed, and those of topics without a group. Must be at least two segments.";
+    "whenLogFull" "" live when_log_full = when_log_full() as format_when_log_full, "Behavior when owed messages or history fill the log or the disk: refuse (refuse new messages) or dropOldest (delete the oldest messages and report them).";
 
     "autoCreateTopicEnable" "" live auto_create_topic = boolean(), "Create a topic automatically on the first send to it.";
     "defaultTopicQueueNums" "" live default_topic_queues = number(1..=1024), "Maximum number of queues in an automatically created topic.";
@@ -248,6 +248,23 @@ fn format_flush(mode: FlushMode) -> String {
     if mode == FlushMode::Sync { "SYNC_FLUSH".into() } else { "ASYNC_FLUSH".into() }
 }
 
+fn reserved_hours(text: &str) -> Result<Option<u32>, String> {
+    optional(text, number(text, 0..=876_000))
+}
+
+fn clean_forcibly(text: &str) -> Result<Option<bool>, String> {
+    optional(text, boolean(text))
+}
+
+/// Accepts `default` for a setting that means more when it is set than when it is unset.
+fn optional<T>(text: &str, parsed: Result<T, String>) -> Result<Option<T>, String> {
+    if text == "default" { Ok(None) } else { parsed.map(Some).map_err(|expected| expected + ", or default") }
+}
+
+fn format_or_default(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "default".into(), |value| value.to_string())
+}
+
 fn when_log_full(text: &str) -> Result<WhenLogFull, String> {
     WhenLogFull::parse(text)
 }
@@ -314,7 +331,7 @@ mod tests {
             let setting = find(SETTINGS, key).expect(key);
             assert_eq!((setting.set)(&mut config, value), Ok(()), "{key}");
         }
-        assert_eq!((config.retention.delete_when, config.retention.reserved_hours), (1 << 3 | 1 << 15, 48));
+        assert_eq!((config.retention.delete_when, config.retention.reserved_hours), (1 << 3 | 1 << 15, Some(48)));
         assert_eq!((config.flush, config.segment_size), (FlushMode::Async, Some(1 << 30)));
         assert_eq!(config.namesrvs, ["a:1", "b:2"]);
         assert_eq!((config.raft.id, &config.raft.members[0]), (3, &(1, "127.0.0.1:40911".into())));

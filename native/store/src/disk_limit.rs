@@ -18,7 +18,7 @@ const MIB: u64 = 1 << 20;
 
 /// Returns the disk usage in percent above which a broker deletes unexpired messages or refuses new ones.
 pub fn percent(policy: &RetentionPolicy) -> u8 {
-    if policy.clean_forcibly { policy.forced.min(policy.warning) } else { policy.warning }
+    if policy.can_force() { policy.forced.min(policy.warning) } else { policy.warning }
 }
 
 /// Records the limit of the broker that uses `store`.
@@ -186,7 +186,7 @@ impl fmt::Display for LimitExceeded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "not enough disk space: the disk of {} would be close to or above {}% full, where its broker deletes unread \
+            "not enough disk space: the disk of {} would be close to or above {}% full, where its broker deletes unexpired \
              messages or refuses new ones (diskSpaceCleanForciblyRatio, diskSpaceWarningLevelRatio); write to another \
              disk, or free {} MiB. If no broker is running on this disk, pass --force (without --online) and free \
              the space afterward",

@@ -145,7 +145,7 @@ impl World {
     pub fn configure_for_edges(&self, node: usize, config: &mut BrokerConfig) {
         let cluster = &self.plan.cluster;
         if cluster.retention > 0 && !self.is_successor(node) {
-            config.retention.reserved_hours = cluster.retention as _;
+            config.retention.reserved_hours = Some(cluster.retention as u32);
             (config.retention.delete_when, config.retention.interval) = ((1 << 24) - 1, 3_000);
         }
         if cluster.pull_count > 0 {

@@ -247,6 +247,8 @@ kinds! {
     Restore "restore",
     /// Sets `fileReservedTime` of broker `a` to `b` hours, and requests the deletion of expired segments.
     Retention "retention",
+    /// Advances every wall clock by `b` days, and requests the deletion of expired segments on broker `a`.
+    Days "days",
     /// Gives each topic of broker `a` one of several retentions, rotated by `b`.
     SetRetentions "set-retentions",
     /// Creates or updates topic `b` on broker `a`, with the permission bits `c`. Adding 16 sets `message.dedup`.

@@ -13,6 +13,7 @@
 mod commands;
 mod disks;
 mod end;
+mod erasure;
 mod lifecycle;
 mod lost_tail;
 mod operator;

@@ -126,7 +126,7 @@ fn a_shorter_retention_names_its_cost_and_can_be_undone() {
 
 #[test]
 fn status_warns_before_history_fills_the_log() {
-    let cluster = Cluster::builder().masters(1).settings(CAP).settings("whenLogFull=keepHistory\n").start();
+    let cluster = Cluster::builder().masters(1).settings(CAP).start();
     let cli = Cli { namesrv: &cluster.namesrv.namesrv, brokers: 1, user: None };
     wait_for_brokers(cli, "broker-0");
     cli.text("topic create audit --retention forever");

@@ -13,7 +13,7 @@ export interface BrokerOptions {
   bridge?: BridgeOptions | undefined;
   /**
    * The maximum size of the log in bytes, at least 9 MiB, or 0 for no limit. At the limit, the broker deletes the oldest
-   * messages that the bridge no longer needs. Default: 0 in a server, and 512 MiB in a Durable Object.
+   * messages that no group or bridge still needs. Default: 0 in a server, and 512 MiB in a Durable Object.
    */
   maxLogBytes?: number | undefined;
   /** The number of log bytes to cache in memory. Default: 64 MiB in a server, and 4 MiB in a Durable Object. */

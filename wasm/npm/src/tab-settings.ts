@@ -20,7 +20,7 @@ export interface SharedSettings {
 export function sharedSettingsOf(
   bridge: BridgeOptions | undefined,
   maxLogBytes: number,
-  keepUnread = false,
+  keepUnread = true,
 ): SharedSettings {
   if (typeof keepUnread !== "boolean") throw new UsageError("invalid option keepUnread: expected true or false");
   const sorted = (mappings: readonly string[] = []): string[] => [...mappings].sort();
@@ -41,7 +41,8 @@ export function warnIfOverridden(own: SharedSettings, owner: SharedSettings | un
     );
   }
   for (const option of ["bridge", "maxLogBytes", "keepUnread"] as const) {
-    if (!own[option] || own[option] === owner?.[option]) continue;
+    const isDefault = option === "keepUnread" ? own[option] : !own[option];
+    if (isDefault || own[option] === owner?.[option]) continue;
     warnOnce(
       `ignoring this tab's ${option} option while another tab owns the cluster with a different one; close or reload the other tab`,
     );

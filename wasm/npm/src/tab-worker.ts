@@ -107,7 +107,7 @@ async function own(start: Start, say: (message: FromWorker) => void): Promise<vo
     if ((await isClientGone(holder, isOfOlderTab)) && (await opening) === hub) hub?.releaseLocks(holder);
   };
   const opening = glue.SingleNode.open(
-    { cluster, autoCreateTopic, seed, store: persist === false ? undefined : store, strict: persist === "strict", canary, ...limits, settings: [{ key: "cleanFileForciblyEnable", value: String(!settings.keepUnread) }] },
+    { cluster, autoCreateTopic, seed, store: persist === false ? undefined : store, strict: persist === "strict", canary, ...limits, settings: [{ key: "cleanFileForciblyEnable", value: settings.keepUnread ? "default" : "true" }] },
     (event: glue.HubEvent) => {
       if (event.kind === "locksWanted") return void releaseLocks(event.holder);
       if (event.kind !== "failed") return tell(event);

@@ -39,9 +39,9 @@ export interface TabClusterOptions {
   persist?: Persist | undefined;
   /** Copies topics to and from a remote cluster whenever the network allows. Pass the same value in every tab. */
   bridge?: TabBridgeOptions | undefined;
-  /** The maximum size of the broker's log in bytes. The oldest messages are deleted first; for unsent ones, see `bridge.whenFull`. Default: no limit. */
+  /** The maximum size of the broker's log in bytes. At the limit, the broker deletes the oldest messages that no group is owed; for unsent ones, see `bridge.whenFull`. Default: no limit. */
   maxLogBytes?: number | undefined;
-  /** Refuses sends instead of deleting unread messages, near the quota and at `maxLogBytes`. Pass the same value in every tab. Default: false. */
+  /** With false, the broker deletes unread messages instead of refusing sends, near the quota and at `maxLogBytes`. Pass the same value in every tab. Default: true. */
   keepUnread?: boolean | undefined;
   /** Hears what happens to the cluster, also while it starts. */
   on?: ((event: TabEvent) => void) | undefined;

@@ -34,7 +34,7 @@ export function createDemo(session: Session): Demo {
       setError(describe(failure));
     };
     import("./sample-traffic.ts")
-      .then(({ runSampleTraffic }) => runSampleTraffic(client, stop.signal))
+      .then(async ({ runSampleTraffic }) => runSampleTraffic(client, (await session.commands()).operator, stop.signal))
       .then(finish, finish);
   });
   return { isRunning, error, start: () => aim(session.choice()), stop: () => aim("") };

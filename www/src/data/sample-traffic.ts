@@ -1,6 +1,7 @@
 // Sample traffic: a shop with healthy consumer groups, one that is too slow, and one that produces dead letters.
 
 import type { Client, Message, OutgoingMessage } from "skylark-mq";
+import type { Operator } from "skylark-mq/admin";
 
 const ORDERS = "demo-orders";
 const PAYMENTS = "demo-payments";
@@ -35,10 +36,15 @@ function messages(order: number): readonly OutgoingMessage[] {
 }
 
 /** Creates the sample topics if they are missing, then sends and consumes until `signal` aborts or the time is up. */
-export async function runSampleTraffic(client: Client, signal: AbortSignal): Promise<void> {
+export async function runSampleTraffic(client: Client, operator: Operator, signal: AbortSignal): Promise<void> {
   const existing = await client.admin.topics({ signal });
   for (const topic of [ORDERS, PAYMENTS, EMAILS].filter((topic) => !existing.includes(topic))) {
     await client.admin.createTopic(topic, { readQueues: 4, writeQueues: 4, signal });
+    // The sample's backlog must not stay owed. Apache's older brokers refuse the attribute.
+    await operator
+      .planTopic(topic, { attributes: { "reserve.time": "24" } })
+      .then((plan) => operator.applyTopic(plan))
+      .catch(() => undefined);
   }
   const producer = client.producer({ group: "demo-shop" });
   const stats = await client.admin.topicStats(ORDERS, { signal }).catch(() => []);

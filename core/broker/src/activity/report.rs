@@ -17,6 +17,9 @@ const MAX_AWAITED_LOADS: usize = 512;
 const COMMIT_SAMPLES: usize = 3;
 const TREND_SAMPLES: usize = 13;
 
+/// The time without a read after which a subscription is unused, in ms. A daily job stays in use.
+const UNUSED_AFTER_MS: i64 = 48 * 3_600_000;
+
 impl<S: Store> Broker<S> {
     pub(crate) fn activity(&mut self, call: Call, group: Option<&str>) -> HandlerResult<S::LogSlice> {
         let mut names = OrdSet::<String>::new();
@@ -201,5 +204,21 @@ impl<S: Store> Broker<S> {
             activity.committed = samples.take(COMMIT_SAMPLES).map(|sample| Some(sample?.1)).sum();
             activity.lag_change = earlier.map(|(lag, _)| activity.lag as i64 - lag as i64);
         }
+    }
+
+    /// Returns whether `group` has stopped reading `topic`.
+    fn is_unused(&self, group: &str, topic: &str) -> bool {
+        let offsets = &self.tables.offsets;
+        let members = self.clients.groups.consumers(group);
+        if topic.starts_with(RETRY) {
+            let mut topics = offsets.topics(group).into_iter().filter(|topic| !topic.starts_with(RETRY)).peekable();
+            return members.is_none() && topics.peek().is_some() && topics.all(|topic| self.is_unused(group, topic));
+        }
+        let used_at = offsets.subscriptions.get(group, topic).map_or(self.statistics.started.wall.0, |it| it.used_at);
+        self.now.wall.0.saturating_sub(used_at) >= UNUSED_AFTER_MS
+            && members.is_none_or(|members| members.subscription(topic).is_none())
+            && offsets.queue_offsets(group, topic).is_some()
+            && !group.starts_with(skylark_core::wire::names::BRIDGE_GROUP_PREFIX)
+            && !self.has_hold(group, topic)
     }
 }

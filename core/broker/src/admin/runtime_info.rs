@@ -82,7 +82,7 @@ impl<S: Store> Broker<S> {
         if let Some(reason) = self.unhealthy_reason() {
             add("unreadyReason", reason.into());
         }
-        if let lost @ 1.. = self.losses.messages(true) {
+        if let lost @ 1.. = self.losses.messages() {
             add("lostMessages", lost.to_string());
         }
         // Skylark has no thread pool queues, so these values are always 0. A request is handled at once, suspended, or
@@ -127,6 +127,7 @@ impl<S: Store> Broker<S> {
             add(&format!("trimmed, {reason}"), totals.to_string());
         }
         self.describe_refusals(&mut add);
+        self.describe_backlogs(&mut add);
         self.describe_history(&mut add);
         if self.config.max_log_bytes > 0 || self.has_holds() || self.retention.is_refusing {
             let held = self.active_holds().map(|hold| self.held_bytes(&hold.group)).max().unwrap_or(0);

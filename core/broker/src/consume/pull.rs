@@ -154,6 +154,8 @@ impl<S: Store> Broker<S> {
         }
         if !is_light && self.tracks_subscription(group, name) {
             self.record_pull_subscription(call.conn, pull);
+        } else if !is_light && self.is_broadcast_reader(call.conn, group) {
+            self.tables.offsets.record_reader(name);
         }
         let unfiltered_at = self.clients.groups.consumers(pull.group).and_then(|group| group.unfiltered_at);
         let follows_unfiltered = unfiltered_at.is_some_and(|at| now.mono.ms_since(at) < HOLD_AFTER_UNFILTERED_MS);

@@ -66,7 +66,7 @@ impl<S: Store> Broker<S> {
         let mut groups = OrdSet::from_iter(other_readers);
         groups.extend(offsets.groups_of_topic(name).filter(|group| offsets.queue_offsets(group, name).is_some()));
         groups.extend(self.retry_group_without_offset(name));
-        groups.extend(self.active_holds().map(|hold| &*hold.group).filter(|group| self.has_hold(group, name)));
+        groups.extend(self.holders(name));
         for (group, members) in self.clients.groups.all_consumers() {
             if members.is_broadcasting() {
                 groups.remove(group);

@@ -113,7 +113,7 @@ impl<S: Store> Broker<S> {
     fn scan_lanes(&mut self, now: Now, cursor: Bound<LaneId>) -> Option<Bound<LaneId>> {
         let (start, sealed_end) = (self.log.start(), self.newest_segment());
         let middle = if self.sealed_log_holds_markers(3) { LogPos(start.0.midpoint(self.log.end().0)) } else { start };
-        let max_age = (i64::from(self.config.retention.reserved_hours) * HOUR_MS / 2).max(MIN_AGE_MS);
+        let max_age = (self.config.retention.reserved_ms() / 2).max(MIN_AGE_MS);
         let lanes: Vec<_> = self.log.lanes().iter_from(cursor).take(SCANNED_PER_STEP).collect();
         for lane in lanes.iter().copied() {
             let Some((at, state)) = self.log.last_light_entry(lane.as_str()) else { continue };

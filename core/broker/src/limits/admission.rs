@@ -1,4 +1,4 @@
-//! Decides whether a client's message is appended when the log is near `maxLogBytes` or held messages fill the disk.
+//! Decides whether a client's message is appended when the log is near `maxLogBytes` or owed messages fill the disk.
 //!
 //! A send that does not fit waits while retention deletes segments. It is refused if a claim prevents the deletion.
 
@@ -6,14 +6,15 @@ use skylark_core::output::{Output, ServerEvent};
 use skylark_core::prelude::*;
 use skylark_core::record::TIMER_TOPIC;
 use skylark_core::wire::body::drain::DrainState;
-use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, HOLD_ATTRIBUTE};
+use skylark_core::wire::names::BRIDGE_GROUP_PREFIX;
 use skylark_core::wire::request::SendMessage;
 use skylark_store::Store;
 
 use super::bridges::BridgeSend;
 use crate::Broker;
+use crate::consume::source::Source;
 use crate::history::events::EventKind;
-use crate::limits::state::{Blocker, Claim};
+use crate::limits::state::Blocker;
 use crate::log::AppendError;
 use crate::machine::not_master;
 use crate::produce::types::{PutError, STORE_FAILED, unavailable};
@@ -22,7 +23,7 @@ use crate::tables::topics::{DLQ, RETRY};
 /// An upper bound on the bytes of a record besides its body and the producer's properties, unless its names are
 /// unusually long.
 pub(crate) const RECORD_OVERHEAD: usize = 512;
-/// Preallocated log space that sends leave unused while a hold exists, in bytes. If another program fills the disk, a
+/// Preallocated log space that sends leave unused beside a hold or in a Raft group, in bytes. If another program fills the disk, a
 /// bridge can still write the lane markers that it needs to start, and a Raft leader can still record commits.
 const RESERVED_BYTES: usize = 64 << 10;
 /// The same in a store over a browser's quota, where it also takes retries, dead letters and copies of deferred messages.
@@ -45,7 +46,7 @@ fn bridge_send<'a>(send: &SendMessage<'a>) -> Option<BridgeSend<'a>> {
 }
 
 impl<S: Store> Broker<S> {
-    /// Like [`Self::check_writable`], but names the hold that has filled the disk, and accepts its dead letters.
+    /// Like [`Self::check_writable`], but names the claim that has filled the disk, and accepts a hold's dead letters.
     #[inline]
     pub(crate) fn check_writable_for(&mut self, send: &SendMessage<'_>) -> Result<(), PutError> {
         if self.log.disk_full_state().is_none() || !self.has_holds() && self.retention.blocker.is_none() {
@@ -62,8 +63,9 @@ impl<S: Store> Broker<S> {
     /// Checks that the log may grow by the `count` messages of a send.
     #[inline]
     pub(crate) fn check_log_space(&mut self, send: &SendMessage<'_>, count: usize) -> Result<(), PutError> {
+        self.check_backlog(send.topic)?;
         let is_limited = self.config.max_log_bytes > 0 || send.group.starts_with(BRIDGE_GROUP_PREFIX);
-        if !is_limited && !self.has_holds() && self.retention.blocker.is_none() && !self.log.store().is_over_quota() {
+        if !is_limited && !self.has_reserve() && self.retention.blocker.is_none() && !self.log.store().is_over_quota() {
             return Ok(());
         }
         self.check_limited_space(send, send.body.len() + send.properties.len() + count * RECORD_OVERHEAD)
@@ -97,7 +99,7 @@ impl<S: Store> Broker<S> {
         if self.retention.is_blocked_by_deferred() && self.log.is_storage_full() {
             return Err(self.refuse_send(send, Shortage::Storage("")));
         }
-        if !self.has_holds() && !is_over_quota {
+        if !self.has_reserve() && !is_over_quota {
             return Ok(());
         }
         match self.log.check_reserve(len + if is_over_quota { QUOTA_RESERVED_BYTES } else { RESERVED_BYTES }) {
@@ -106,11 +108,15 @@ impl<S: Store> Broker<S> {
         }
     }
 
+    fn has_reserve(&self) -> bool {
+        self.has_holds() || self.is_raft_node()
+    }
+
     /// Makes a send of `len` bytes wait for a deletion, or refuses it. Returns `Ok` if it may proceed without one.
     fn make_space(&mut self, send: &SendMessage<'_>, len: usize, shortage: Shortage<'_>) -> Result<(), PutError> {
         let (needed, is_at_cap) = (self.log.start_for_append(len), matches!(shortage, Shortage::Cap));
-        if self.config.retention.clean_forcibly && bridge_send(send).is_none_or(|it| self.may_bridge_pass(it, needed)) {
-            // The unread messages of other topics stay until disk usage forces their deletion.
+        if self.config.retention.can_force() && bridge_send(send).is_none_or(|it| self.may_bridge_pass(it, needed)) {
+            // The backlog of another topic does not stop a bridge before it stops producers.
             if !is_at_cap {
                 self.log.restart_wait();
                 return Ok(());
@@ -166,15 +172,18 @@ impl<S: Store> Broker<S> {
     }
 
     fn is_dead_letter_of_hold(&self, send: &SendMessage<'_>) -> bool {
-        send.topic.strip_prefix(DLQ).is_some_and(|group| self.active_holds().any(|hold| hold.group == group))
+        send.topic.strip_prefix(DLQ).is_some_and(|group| self.holds_of(group).next().is_some())
+    }
+
+    pub(crate) fn count_refusal(&mut self, held_topic: Option<String>) {
+        self.retention.counts.refused += 1;
+        self.retention.counts.topics.entry(held_topic.unwrap_or_default()).or_default().refused += 1;
     }
 
     /// Counts a refused send, and returns its error.
     #[cold]
     fn refuse_send(&mut self, send: &SendMessage<'_>, shortage: Shortage<'_>) -> PutError {
-        let topic = self.held_topic(send.topic, send.properties).cloned().unwrap_or_default();
-        self.retention.counts.refused += 1;
-        self.retention.counts.topics.entry(topic).or_default().refused += 1;
+        self.count_refusal(self.held_topic(send.topic, send.properties));
         let pause = bridge_send(send).and_then(|bridge| Some((bridge.name, self.obstacle_of(bridge)?)));
         let reason = self.describe_shortage(shortage, pause.map(|(_, it)| it).or(self.retention.blocker.as_ref()));
         if let Some((name, _)) = pause.filter(|_| self.retention.paused.len() < MAX_PAUSED_TOPICS) {
@@ -183,7 +192,7 @@ impl<S: Store> Broker<S> {
         if let Some(blocker @ Blocker { claim, .. }) = &self.retention.blocker
             && !self.retention.is_refusing
             && !matches!(shortage, Shortage::BridgeSpace)
-            && blocker.stops_producers(self.config.retention.clean_forcibly)
+            && self.stops_producers(blocker)
         {
             self.history.events.push(self.now.wall, EventKind::LogFull, &claim.group, &claim.topic);
             self.out.push_back(Output::Event(ServerEvent::LogFull { reason: reason.clone() }));
@@ -221,33 +230,12 @@ impl<S: Store> Broker<S> {
         let Some(blocker) = blocker else {
             return format!("{what}, and its oldest segment cannot be deleted yet; retry, and see the broker's log");
         };
-        let Claim { group, topic, is_hold, is_history } = &blocker.claim;
-        if *is_history {
-            return format!(
-                "{what}: it keeps the history of its topics, of which [{topic}] is the largest; {add_space}, lower a topic's retention, or set whenLogFull=refuse to delete the oldest history"
-            );
-        }
-        let (cause, release) = match (group.strip_prefix(BRIDGE_GROUP_PREFIX), &blocker.queue) {
-            (Some(name), Some(_)) => (
-                format!("bridge [{name}] has not yet copied the oldest messages of topic [{topic}]"),
-                "restore or remove the bridge".into(),
-            ),
-            (None, Some(_)) if group.is_empty() => {
-                (format!("no consumer has read the oldest messages of topic [{topic}]"), "consume them".into())
-            }
-            (None, Some(_)) => (
-                format!("consumer group [{group}] has not yet committed the oldest messages of topic [{topic}]"),
-                if *is_hold {
-                    format!(
-                        "consume them, remove the hold (`skylark group update '{group}' --attribute {HOLD_ATTRIBUTE}=`)"
-                    )
-                } else {
-                    format!("consume them, delete the group (`skylark group delete '{group}'`)")
-                },
-            ),
-            (_, None) => (
+        let (cause, release) = match &blocker.queue {
+            Some((source, _)) => self.describe_claim(&blocker.claim, matches!(source, Source::Light(_))),
+            None => (
                 format!(
-                    "no space is left to move a delayed or transactional message of topic [{topic}] that is not yet delivered"
+                    "no space is left to move a delayed or transactional message of topic [{}] that is not yet delivered",
+                    blocker.claim.topic
                 ),
                 "wait for its delivery".into(),
             ),
@@ -255,7 +243,9 @@ impl<S: Store> Broker<S> {
         if self.config.in_browser && matches!(shortage, Shortage::Storage(_)) {
             return format!("{cause}, and {}", self.log.store().full_message());
         }
-        format!("{what}: {cause}; {release}, {add_space}, or set whenLogFull=dropOldest to discard them")
+        format!(
+            "{what}: {cause}; {release}, or else {add_space}, or set whenLogFull=dropOldest to discard the oldest messages"
+        )
     }
 
     pub(crate) fn is_short_of_space(&self) -> bool {

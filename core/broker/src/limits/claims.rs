@@ -1,8 +1,7 @@
-//! Finds the messages that a group or a hold claims, and releases a blocked deletion when its claim ends.
+//! Releases a blocked deletion when the claim that has blocked it ends.
 
 use skylark_core::config::WhenLogFull;
 use skylark_core::ids::QueueOffset;
-use skylark_core::wire::names::is_system_group;
 use skylark_store::Store;
 
 use crate::Broker;
@@ -20,24 +19,32 @@ impl<S: Store> Broker<S> {
 
     /// Returns whether a message that the last run found still keeps its segment.
     pub(crate) fn is_claimed(&self, blocker: &Blocker) -> bool {
-        let Claim { group, topic, is_hold, is_history } = &blocker.claim;
-        if *is_history {
-            return self.config.when_log_full == WhenLogFull::KeepHistory;
-        }
-        let is_claimed = blocker.queue.as_ref().is_none_or(|(source, offset)| {
-            let applies = if *is_hold {
-                self.has_hold(group, topic)
-            } else {
-                let has_ended = if group.is_empty() {
-                    self.has_consumers(topic)
-                } else {
-                    self.tables.offsets.topics(group).is_empty()
-                };
-                self.log.forced_start() <= blocker.at && !has_ended
-            };
-            applies && self.claimed_from(group, source) <= *offset
+        let claim = &blocker.claim;
+        let is_claimed = blocker.queue.as_ref().filter(|_| !claim.is_history).is_none_or(|(source, offset)| {
+            let is_evicted = self.log.forced_start() > blocker.at && self.can_evict(claim);
+            self.has_claim(claim) && !is_evicted && self.claim_start(claim, source) <= *offset
         });
         is_claimed && self.config.when_log_full != WhenLogFull::DropOldest
+    }
+
+    /// Returns whether the hold, the group or the topic that made a claim still does.
+    pub(crate) fn has_claim(&self, Claim { group, topic, is_hold, is_history }: &Claim) -> bool {
+        let offsets = &self.tables.offsets;
+        if *is_hold {
+            self.has_hold(group, topic)
+        } else if group.is_empty() {
+            self.tables.topics.get(topic).is_some()
+                && (*is_history || self.has_lite_topics(topic) || self.awaits_first_reader(topic))
+        } else {
+            offsets.queue_offsets(group, topic).is_some()
+                || offsets.light.backlog(group, topic).is_some()
+                || self.retry_group_without_offset(topic) == Some(group)
+        }
+    }
+
+    /// Returns whether a blocking message makes the broker refuse producers, and not only bridges.
+    pub(crate) fn stops_producers(&self, blocker: &Blocker) -> bool {
+        blocker.queue.is_none() || !self.can_evict(&blocker.claim) || !self.config.retention.can_force()
     }
 
     /// Makes sends wait for another retention run.
@@ -48,9 +55,15 @@ impl<S: Store> Broker<S> {
         }
     }
 
-    pub(crate) fn has_consumers(&self, topic: &str) -> bool {
-        self.active_holds().any(|hold| self.is_held_by(hold, topic))
-            || !self.tables.offsets.groups_of_topic(topic).all(is_system_group)
+    /// Returns the first unexpired offset of a queue that a claim covers. A message that may be evicted is claimed only
+    /// until any reader has passed it.
+    pub(crate) fn claim_start(&self, claim: &Claim, source: &Source) -> QueueOffset {
+        let from = self.owed_from(&claim.group, source);
+        match *source {
+            _ if self.can_evict(claim) => from.max(self.claimed_from(&claim.group, source)),
+            Source::Queue(topic, id) => from.max(self.expired_end(topic, id)),
+            Source::Light(_) => from,
+        }
     }
 
     /// Returns the first offset of a queue that a group has not committed and that is not past `reserve.time`. The empty

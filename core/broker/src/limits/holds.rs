@@ -1,5 +1,5 @@
-//! Determines which messages are held, from the holds and their groups' committed offsets. A queue without a committed
-//! offset is held from its first message. A hold also covers its group's retries.
+//! Determines which messages are held. A hold makes its topics owed to its group from their first message on, and no
+//! retention ends that. It also covers the group's retries.
 
 use skylark_core::config::Hold;
 use skylark_core::ids::QueueOffset;
@@ -16,6 +16,7 @@ use skylark_store::consume_queue::TopicKey;
 use crate::Broker;
 use crate::consume::source::Source;
 use crate::limits::state::HoldCounts;
+use crate::tables::offsets::light::parent_of;
 
 fn is_listed(hold: &Hold, topic: &str) -> bool {
     hold.topics.iter().any(|held| held == topic)
@@ -49,6 +50,29 @@ impl<S: Store> Broker<S> {
         hold.topics.iter().map(String::as_str).chain(retries).collect()
     }
 
+    /// Returns the groups that hold a topic, or a lite topic that is named as `parent/name`.
+    pub(crate) fn holders(&self, topic: &str) -> Vec<&str> {
+        if !self.has_holds() {
+            return Vec::new();
+        }
+        let holds = &self.tables.groups.holds;
+        let mut groups: Vec<&str> = holds.groups_of(topic).collect();
+        let own = self.config.hold.iter().filter(|hold| self.is_held_by(hold, topic));
+        groups.extend(own.map(|hold| &*hold.group));
+        if let Some(namesake) = topic.strip_prefix(RETRY_PREFIX) {
+            let owners = self.tables.offsets.groups_of_topic(topic).chain([namesake]);
+            let inheriting =
+                owners.filter_map(|group| holds.of_group(group)).filter(|it| self.inherits_hold(it, topic));
+            groups.extend(inheriting.map(|hold| &*hold.group));
+        }
+        groups
+    }
+
+    pub(crate) fn holds_of(&self, group: &str) -> impl Iterator<Item = &Hold> + use<'_, S> {
+        let own = self.config.hold.as_ref().filter(|hold| hold.group == group);
+        own.into_iter().chain(self.tables.groups.holds.of_group(group))
+    }
+
     pub(crate) fn is_held_by(&self, hold: &Hold, topic: &str) -> bool {
         is_listed(hold, topic) || self.inherits_hold(hold, topic)
     }
@@ -76,40 +100,50 @@ impl<S: Store> Broker<S> {
             let logged = self.log.queues().topic_key(topic).map_or(Some(0), |key| self.log.topic_size(key));
             logged.unwrap_or(self.log.size()) + self.log.kept().bytes_in(topic, floor..self.log.released())
         };
-        self.active_holds().filter(|hold| hold.group == group).flat_map(|hold| self.held_topics(hold)).map(bytes).sum()
+        self.holds_of(group).flat_map(|hold| self.held_topics(hold)).map(bytes).sum()
     }
 
-    /// Returns the offset from which an ordinary queue is held, or `None` if no hold covers it.
+    /// Returns the offset from which an ordinary queue is served despite its topic's retention, if any.
     pub(crate) fn held_from(&self, topic: TopicKey, queue_id: u32) -> Option<QueueOffset> {
-        let name = || self.log.queues().topic_name(topic);
-        let holds = self.active_holds().filter(|hold| self.is_held_by(hold, name()));
-        holds.map(|hold| self.uncommitted_from(&hold.group, &Source::Queue(topic, queue_id))).min()
+        let name = self.log.queues().topic_name(topic);
+        let mut groups = self.holders(name);
+        if self.is_in_recovery(name) {
+            groups.extend(self.owed_groups(name));
+        }
+        groups.into_iter().map(|group| self.uncommitted_from(group, &Source::Queue(topic, queue_id))).min()
     }
 
-    /// Returns the offset from which a light queue is held, or `None` if no hold covers it.
+    /// Like [`Self::held_from`], for a light queue.
     pub(crate) fn light_held_from(&self, queue: &str) -> Option<QueueOffset> {
-        self.light_holds(queue).map(|hold| self.uncommitted_from(&hold.group, &Source::Light(queue.into()))).min()
+        let mut groups = self.light_holders(queue);
+        if self.is_in_recovery(parent_of(queue)) {
+            groups.extend(self.tables.offsets.light.readers(queue).iter().map(|group| &**group));
+        }
+        groups.into_iter().map(|group| self.uncommitted_from(group, &Source::Light(queue.into()))).min()
     }
 
-    /// Returns the holds that cover a light queue.
-    pub(crate) fn light_holds(&self, queue: &str) -> impl Iterator<Item = &Hold> {
-        let names_queue = move |held: &String| {
-            held.split_once('/')
-                .is_some_and(|(parent, name)| LiteTopic::from_queue(queue) == Some(LiteTopic { parent, name }))
-        };
-        self.active_holds().filter(move |hold| hold.topics.iter().any(names_queue))
+    /// Returns whether a topic's shortened retention can still be undone. Its groups skip nothing meanwhile, so that an
+    /// undo leaves no loss.
+    pub(crate) fn is_in_recovery(&self, topic: &str) -> bool {
+        let topics = &self.tables.topics;
+        let recovery = topics.has_retentions().then(|| topics.get(topic)?.policy.recovery).flatten();
+        recovery.is_some_and(|recovery| recovery.until > self.now.wall.0)
+    }
+
+    /// Returns the groups that hold a light queue.
+    pub(crate) fn light_holders(&self, queue: &str) -> Vec<&str> {
+        let lite = LiteTopic::from_queue(queue).filter(|_| self.has_holds());
+        lite.map_or_else(Vec::new, |LiteTopic { parent, name }| self.holders(&format!("{parent}/{name}")))
     }
 
     pub(crate) fn has_hold(&self, group: &str, topic: &str) -> bool {
-        self.active_holds().any(|hold| hold.group == group && self.is_held_by(hold, topic))
+        self.holds_of(group).any(|hold| self.is_held_by(hold, topic))
     }
 
     /// Returns the held topic that covers a message which is sent to `topic` with the properties `text`.
-    pub(crate) fn held_topic(&self, topic: &str, text: &str) -> Option<&String> {
-        self.active_holds().flat_map(|hold| &hold.topics).find(|held| match held.split_once('/') {
-            Some((parent, name)) => parent == topic && properties::get(text, properties::LITE_TOPIC) == Some(name),
-            None => *held == topic,
-        })
+    pub(crate) fn held_topic(&self, topic: &str, text: &str) -> Option<String> {
+        let lite = properties::get(text, properties::LITE_TOPIC).map(|name| format!("{topic}/{name}"));
+        [topic.into()].into_iter().chain(lite).find(|held: &String| !self.holders(held).is_empty())
     }
 
     /// Returns whether a message is held in its queue or in its lite topic.
@@ -123,7 +157,7 @@ impl<S: Store> Broker<S> {
             let queue = LiteTopic { parent: record.topic, name }.queue();
             Some(properties::light_offset(record.properties, &queue)? >= self.light_held_from(&queue)?)
         };
-        self.has_holds() && (in_queue() == Some(true) || in_lite_topic() == Some(true))
+        in_queue() == Some(true) || in_lite_topic() == Some(true)
     }
 
     /// Returns the offset of the first message that a group has not committed. For a light queue, retention may have

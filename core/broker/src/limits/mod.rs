@@ -3,12 +3,16 @@
 //! | Module | Responsibility |
 //! |---|---|
 //! | `bounds` | the offsets that a topic's retention leaves |
-//! | `holds`, `claims` | the messages that a hold or a group still needs |
+//! | `owed`, `holds` | the messages that the broker still owes, and to whom |
+//! | `claims` | whether a message that has blocked retention still does |
+//! | `backlogs` | warns of a topic's backlog, and refuses sends to that topic before it fills the store |
 //! | `admission`, `bridges` | makes a send wait, or refuses it, when the log is full |
 
 pub mod admission;
+pub mod backlogs;
 mod bounds;
 pub mod bridges;
 mod claims;
 mod holds;
+mod owed;
 pub mod state;

@@ -3,13 +3,14 @@
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
 use skylark_core::prelude::*;
+use skylark_core::time::{Instant, Unix};
 
 use crate::consume::source::Source;
 
 /// A consumer group's claim on the messages of a topic that it has not committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// Empty for deferred messages, and for a topic that no group consumes yet.
+    /// Empty for deferred messages, history, and messages that are owed without a group.
     pub group: String,
     pub topic: String,
     pub is_hold: bool,
@@ -31,19 +32,59 @@ pub struct Blocker {
     pub is_at_start: bool,
 }
 
-impl Blocker {
-    /// Returns whether the message makes the broker refuse producers too, given `cleanFileForciblyEnable`.
-    pub fn stops_producers(&self, clean_forcibly: bool) -> bool {
-        self.claim.is_hold || self.claim.is_history || self.queue.is_none() || !clean_forcibly
-    }
-}
-
 /// A claimed message in the segments that a waiting send needs.
 #[derive(Debug)]
 pub struct Obstacle {
     pub message: Blocker,
     /// The bridge that copied the message to this broker, or empty.
     pub bridge: String,
+}
+
+/// The owed messages or the history of one topic.
+#[derive(Debug)]
+pub struct TopicBacklog {
+    /// The claim on the oldest message.
+    pub claim: Claim,
+    /// Whether that message is owed in a lite topic.
+    pub is_lite: bool,
+    pub bytes: u64,
+    /// The size from which sends to the topic are refused, if there is one.
+    pub limit: Option<u64>,
+    /// The store time of the oldest message, if it is known and no retention will delete it.
+    pub since: Option<Unix>,
+}
+
+impl TopicBacklog {
+    pub fn is_full(&self) -> bool {
+        self.limit.is_some_and(|limit| self.bytes >= limit)
+    }
+
+    pub fn is_nearly_full(&self) -> bool {
+        self.limit.is_some_and(|limit| self.bytes >= limit / 10 * 9)
+    }
+}
+
+/// The latest measurement of the topics' backlogs.
+#[derive(Debug, Default)]
+pub struct Backlogs {
+    /// The backlogs that are old or large, by topic.
+    pub listed: OrdMap<String, TopicBacklog>,
+    /// The space that all backlogs together can take, if it is known.
+    pub capacity: Option<u64>,
+    pub measured_at: Option<Instant>,
+    /// The end of the log from which a backlog may have reached its limit.
+    pub valid_until: LogPos,
+    /// Whether the broker has reported that it refuses sends to a topic.
+    pub is_reported: bool,
+}
+
+/// The dead letters that the resend log lists as resent or dismissed.
+#[derive(Debug, Default)]
+pub struct Resolved {
+    /// The offset of the first entry of the resend log that is not read yet.
+    pub next: QueueOffset,
+    /// The end of each range by its start, for each group and queue.
+    pub ranges: OrdMap<(String, u32), OrdMap<QueueOffset, QueueOffset>>,
 }
 
 /// The sends that were refused and the held messages that were dropped because the log or the disk was full, since

@@ -215,7 +215,7 @@ impl<S: Store, A> Log<S, A> {
 
     /// Returns whether retention may delete a segment early to free disk space.
     pub fn can_reclaim(&self, config: &BrokerConfig) -> bool {
-        config.retention.clean_forcibly && (self.sealed_segments() > 0 || !self.kept().is_empty())
+        config.retention.can_force() && (self.sealed_segments() > 0 || !self.kept().is_empty())
     }
 
     /// Handles a log preallocation that failed for lack of disk space. Starts deleting the oldest segments, even if
@@ -357,7 +357,7 @@ impl<S: Store, A> Log<S, A> {
         self.cap.transfer_limit = usage.log.map_or(0, |disk| config.retention.safe_size(self.size(), disk).max(1));
         let disk = usage.log.filter(|_| config.when_log_full != WhenLogFull::DropOldest);
         self.retention.max_size = disk.map(|disk| self.size().saturating_add(disk.free));
-        let disk = disk.filter(|_| config.retention.clean_forcibly);
+        let disk = disk.filter(|_| config.retention.can_force());
         self.cap.bridge_limit = disk.map_or(0, |disk| config.retention.safe_size(self.size(), disk).max(1));
         if self.retention.status_measurement.take_if(|pending| *pending == load_id).is_some() {
             let was_high = self.retention.used_percent() > config.retention.forced;
@@ -428,7 +428,7 @@ impl<S: Store, A> Log<S, A> {
         }
         // A hold has let sends use up the preallocated space, and one segment may be too little to replace it. A failed
         // preallocation would delay the next deletion by `cleanResourceInterval`.
-        if self.cap.is_held && self.retention.exhausted && input.out_of_space && config.retention.clean_forcibly {
+        if self.cap.is_held && self.retention.exhausted && input.out_of_space && config.retention.can_force() {
             let missing = (self.preallocation_target(config).0 - self.end().0).div_ceil(input.segment);
             needed = needed.max(input.start.plus(missing.min(self.sealed_segments()) * input.segment));
             if needed > decision.new_start {

@@ -33,12 +33,7 @@ impl Losses {
     }
 
     /// Returns the number of messages in the listed losses. A loss of unknown size counts as one.
-    pub fn messages(&self, with_unused: bool) -> u64 {
-        self.table
-            .losses
-            .iter()
-            .filter(|loss| with_unused || loss.is_unused.is_none())
-            .map(|loss| loss.messages.max(1) as u64)
-            .fold(0, u64::saturating_add)
+    pub fn messages(&self) -> u64 {
+        self.table.losses.iter().map(|loss| loss.messages.max(1) as u64).fold(0, u64::saturating_add)
     }
 }

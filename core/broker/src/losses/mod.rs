@@ -13,7 +13,7 @@ use skylark_core::output::{Output, ServerEvent};
 use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::losses::{Loss, LossCause, LossTable};
-use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, is_system_group};
+use skylark_core::wire::names::is_system_group;
 use skylark_core::wire::reply::Reply;
 use skylark_store::consume_queue::TopicKey;
 use skylark_store::{Store, Table};
@@ -25,24 +25,10 @@ use super::{Broker, HandlerResult};
 /// Time for which a loss stays listed unless an operator acknowledges it, in ms.
 const LISTED_MS: i64 = 24 * 3_600_000;
 
-/// The time without a read after which a subscription is unused, in ms. A daily job stays in use, and a forgotten group
-/// does not outlast the default retention.
-const UNUSED_AFTER_MS: i64 = 48 * 3_600_000;
-
 impl<S: Store> Broker<S> {
     pub(super) fn report_loss(&mut self, loss: Loss) {
-        let (group, topic) = (&*loss.group, &*loss.topic);
-        // Offsets from an earlier release have no time of use. Saving one keeps a restart from renewing it.
-        if self.tables.offsets.queue_offsets(group, topic).is_some()
-            && self.tracks_subscription(group, topic)
-            && self.tables.offsets.subscriptions.get(group, topic).is_none()
-        {
-            let row = self.tables.offsets.subscription_or_new(self.statistics.started.wall, group, topic);
-            self.tables.offsets.put_subscription(row);
-        }
-        let is_unused = self.is_unused(group, topic).then_some(true);
         let is_from_deletion = loss.position.is_some();
-        let loss = Loss { at: self.now.wall.0, position: None, is_unused, ..loss };
+        let loss = Loss { at: self.now.wall.0, position: None, ..loss };
         let is_new = self.losses.add(loss.clone());
         if is_new {
             self.history.events.push(self.now.wall, EventKind::MessagesLost, &loss.topic, &loss.group);
@@ -179,41 +165,16 @@ impl<S: Store> Broker<S> {
         Ok((!self.writer.wait(Table::Losses, call)).then_some(Reply::Done))
     }
 
-    /// Forgets old losses. The loss of an unused subscription needs attention again once a consumer returns.
+    /// Forgets old losses.
     pub(super) fn expire_losses(&mut self) {
         let until = self.now.wall + -LISTED_MS;
         self.forget_losses(&|loss| loss.at <= until.0);
-        let mut losses = core::mem::take(&mut self.losses.table.losses);
-        for Loss { group, topic, is_unused, .. } in &mut losses {
-            let is_back = |_: &mut bool| {
-                self.tables.offsets.queue_offsets(group, topic).is_some() && !self.is_unused(group, topic)
-            };
-            if is_unused.take_if(is_back).is_some() {
-                self.writer.mark_changed(Table::Losses);
-            }
-        }
-        self.losses.table.losses = losses;
     }
 
     pub(super) fn forget_losses(&mut self, is_selected: &dyn Fn(&Loss) -> bool) {
         if self.losses.table.losses.extract_if(.., |loss| is_selected(loss)).count() > 0 {
             self.writer.mark_changed(Table::Losses);
         }
-    }
-
-    /// Returns whether nothing suggests that `group` still needs the messages of `topic`.
-    pub(crate) fn is_unused(&self, group: &str, topic: &str) -> bool {
-        let (offsets, members) = (&self.tables.offsets, self.clients.groups.consumers(group));
-        if topic.starts_with(RETRY) {
-            let mut topics = offsets.topics(group).into_iter().filter(|topic| !topic.starts_with(RETRY)).peekable();
-            return members.is_none() && topics.peek().is_some() && topics.all(|topic| self.is_unused(group, topic));
-        }
-        let used_at = offsets.subscriptions.get(group, topic).map_or(self.statistics.started.wall.0, |it| it.used_at);
-        self.now.wall.0.saturating_sub(used_at) >= UNUSED_AFTER_MS
-            && members.is_none_or(|members| members.subscription(topic).is_none())
-            && offsets.queue_offsets(group, topic).is_some()
-            && !group.starts_with(BRIDGE_GROUP_PREFIX)
-            && !self.has_hold(group, topic)
     }
 
     pub(crate) fn skip_undeliverable(&mut self, at: LogPos) {

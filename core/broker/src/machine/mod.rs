@@ -251,7 +251,11 @@ impl<S: Store> Broker<S> {
             history: History::new(now, recovered.end),
             restart: is_writer.then(|| Restart::new(now, recovered.end)),
             losses: Losses::default(),
-            retention: RetentionState::new(recovered.end.0.saturating_sub(log_start.0)),
+            retention: RetentionState::new(
+                log_start,
+                recovered.end.0.saturating_sub(log_start.0),
+                config.max_log_bytes,
+            ),
             log: Log::new(&config, store, recovered, now),
             config,
             settings,
@@ -601,7 +605,7 @@ impl<S: Store> Machine for Broker<S> {
             self.release_readers_if_unready(now);
             self.start_sweep(now);
             self.log.refresh_high_usage(self.scan_at, &self.config);
-            if self.has_holds() {
+            if self.has_holds() || !self.retention.backlogs.listed.is_empty() {
                 self.log.keep_retention_active(now.mono, &self.config);
             }
             self.start_lane_scan(now);

@@ -53,12 +53,15 @@ const DISK_FULL: MetricDesc =
 const LOG_LIMIT: MetricDesc = gauge("skylark_log_limit_bytes", "The setting maxLogBytes, or 0 for no limit");
 const LOG_FULL: MetricDesc = gauge(
     "skylark_log_full",
-    "1 if the broker refuses sends because held messages or history fill the log, and 0 if not",
+    "1 if the broker refuses sends because owed messages or history fill the log, and 0 if not",
 );
 const HISTORY: MetricDesc =
     gauge("skylark_history_bytes", "Size of the topics whose retention exceeds fileReservedTime");
-const HISTORY_LIMIT: MetricDesc =
-    gauge("skylark_history_limit_bytes", "Size from which that history is shortened, or stops sends");
+const HISTORY_LIMIT: MetricDesc = gauge("skylark_history_limit_bytes", "Space that history and owed messages can take");
+const BACKLOG: MetricDesc =
+    gauge("skylark_backlog_bytes", "Size of a topic's owed messages or history, if they are old or take much space");
+const BACKLOG_LIMIT: MetricDesc =
+    gauge("skylark_backlog_limit_bytes", "Size of that backlog from which sends to its topic are refused");
 const HELD: MetricDesc = gauge("skylark_held_bytes", "Commit log bytes from a group's oldest held message on");
 const REFUSED: MetricDesc = counter("skylark_refused_sends_total", "Sends refused because the log or disk was full");
 const DROPPED: MetricDesc =
@@ -283,6 +286,13 @@ impl<S: Store> Broker<S> {
             metrics.add(HISTORY, "", bytes);
             metrics.add(HISTORY_LIMIT, "", limit);
         }
+        for backlog in self.listed_backlogs() {
+            let labels = [label("topic", &backlog.claim.topic), label("consumer_group", &backlog.claim.group)].concat();
+            metrics.add(BACKLOG, &labels, backlog.bytes);
+            if let Some(limit) = backlog.limit {
+                metrics.add(BACKLOG_LIMIT, &labels, limit);
+            }
+        }
         for group in self.active_holds().map(|hold| &*hold.group).collect::<OrdSet<_>>() {
             metrics.add(HELD, &label("consumer_group", group), self.held_bytes(group));
         }
@@ -310,7 +320,7 @@ impl<S: Store> Broker<S> {
         for (cause, total) in LossCause::ALL.into_iter().zip(self.losses.totals) {
             metrics.add(LOST, &label("cause", cause.name()), total);
         }
-        metrics.add(LOST_LISTED, "", self.losses.messages(false));
+        metrics.add(LOST_LISTED, "", self.losses.messages());
         metrics.add(TOPICS, "", self.tables.topics.len() as u64);
         metrics.add(GROUPS, "", self.tables.groups.len() as u64);
         metrics.add(LIGHT_QUEUES, "", self.log.light_count(None) as u64);

@@ -147,7 +147,8 @@ impl<S: Store> Broker<S> {
         // The plan may delete what a topic's new retention keeps.
         let is_outdated = !run.is_mirrored && run.retention_changes != self.tables.topics.retention_changes;
         match mem::replace(&mut run.stage, Stage::Starting) {
-            Stage::Planning(_)
+            Stage::Resolving
+            | Stage::Planning(_)
             | Stage::Starting
             | Stage::Scanning
             | Stage::Renewing
@@ -162,6 +163,11 @@ impl<S: Store> Broker<S> {
                 self.log.cancel_postponed_deletion();
                 run.end()
             }
+            Stage::Resolving => match self.read_resend_log().map_err(|pause| self.pause(now, pause)) {
+                Err(true) => Next::Wait(Stage::Resolving),
+                // The dead letters of an unread entry stay owed.
+                Ok(()) | Err(false) => Next::Continue(Stage::Planning(self.list_shares(run))),
+            },
             Stage::Planning(mut probes) => {
                 match self.continue_plan(run, &mut probes).map_err(|pause| self.pause(now, pause)) {
                     Ok(()) => Next::Continue(Stage::Starting),
@@ -221,7 +227,6 @@ impl<S: Store> Broker<S> {
             // The deletion has failed or was postponed, and a new run replaces it.
             Stage::Deleting { .. } if self.log.planned_deletion().is_some() => run.end(),
             Stage::Deleting { has_started: false } if !self.log.is_deletion_postponed() => {
-                self.list_late_claims(run);
                 self.record_progress(run, run.old_start..LogPos(u64::MAX));
                 Next::Wait(Stage::Deleting { has_started: true })
             }
@@ -268,13 +273,13 @@ impl<S: Store> Broker<S> {
     /// Records the result of a scan, and moves on to the deletion.
     fn finish_scan(&mut self, now: Now, run: &mut Run) -> Next {
         let mut counts = mem::take(&mut self.retention.counts.topics);
-        counts.retain(|topic, _| topic.is_empty() || self.active_holds().any(|hold| self.is_held_by(hold, topic)));
+        counts.retain(|topic, _| topic.is_empty() || !self.holders(topic).is_empty());
         let state = &mut self.retention;
         (state.counts.topics, state.floors) = (counts, mem::take(&mut run.floors));
         (state.blocker, run.waiting_since) = (run.blocker.take().filter(|_| run.limit < run.plan.needed()), None);
         (state.obstacles, state.obstacles_end) = (mem::take(&mut run.obstacles), run.plan.for_cap);
-        let is_full = state.blocker.as_ref().is_some_and(|it| it.stops_producers(self.config.retention.clean_forcibly));
-        if !is_full && mem::take(&mut state.is_refusing) {
+        let is_full = self.retention.blocker.as_ref().is_some_and(|blocker| self.stops_producers(blocker));
+        if !is_full && mem::take(&mut self.retention.is_refusing) {
             self.history.events.push(now.wall, EventKind::LogAvailable, "", "");
             self.out.push_back(Output::Event(ServerEvent::LogRecovered));
         }

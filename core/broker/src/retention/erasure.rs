@@ -30,7 +30,8 @@ impl<S: Store> Broker<S> {
         }
         let segment = if expires { newest } else { self.log.start() };
         let Some(age) = self.opened_at(now, segment).map(|at| now.wall - at) else { return };
-        if age < self.reserved_ms().max(self.config.retention.min_open_ms) || !expires && !self.may_have_dead_bytes(age)
+        if age < self.config.retention.reserved_ms().max(self.config.retention.min_open_ms)
+            || !expires && !self.may_have_dead_bytes(age)
         {
             return;
         }

@@ -1,28 +1,20 @@
-//! Reports how much of its space the topics' history takes, so that an operator can act before it is shortened.
+//! Reports how much of its space the topics' history takes, so that an operator can act before it stops sends.
 
 use skylark_core::prelude::*;
-use skylark_core::retention::LIMITS;
 use skylark_core::topic_attributes::Recovery;
 use skylark_store::Store;
 
 use crate::Broker;
 
 impl<S: Store> Broker<S> {
-    /// Returns the size of all history, and the size from which it is shortened or stops sends. Returns `None` without a
+    /// Returns the size of all history, and the space that it can take. Returns `None` without a
     /// retention, or until the messages are counted and the space is known.
     pub(crate) fn history_space(&self) -> Option<(u64, u64)> {
         let topics = Some(&self.tables.topics).filter(|topics| topics.has_retentions())?;
         let histories =
             topics.after(None).filter(|topic| self.is_history(self.retentions_of(&topic.config.name).current));
         let bytes = histories.map(|topic| self.log.stored_bytes(topic.key)).sum::<Option<u64>>()?;
-        let in_log = Some(self.config.max_log_bytes).filter(|limit| *limit > 0);
-        let on_disk = self.log.disk_space()[0].map(|disk| {
-            let unusable = 100 - self.config.retention.warning.clamp(LIMITS[2].0, LIMITS[2].1);
-            (self.log.size() + self.log.kept().disk_bytes() + disk.free)
-                .saturating_sub(disk.total / 100 * u64::from(unusable))
-        });
-        let limit =
-            in_log.map(|limit| limit.saturating_sub(self.log.segment_size())).into_iter().chain(on_disk).min()?;
+        let limit = self.backlog_capacities().into_iter().flatten().min()?;
         Some((bytes, limit))
     }
 

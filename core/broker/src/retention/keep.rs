@@ -1,21 +1,19 @@
-//! Copies the surviving records of the due segments into parts. It follows their queues, so it reads no other records.
+//! Copies the surviving records of the due segments into parts.
 
 use core::mem;
 
 use super::Run;
+use super::merge::Merge;
 use super::scan::{Budget, Pause};
 use crate::Broker;
 use crate::consume::source::Source;
-use crate::log::READ_AHEAD_RECORDS;
 use skylark_core::ids::{LogPos, QueueOffset};
-use skylark_core::ordered::OrdMap;
 use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::time::{Instant, Now};
-use skylark_store::consume_queue::CqUnit;
 use skylark_store::corruption::CorruptRange;
 use skylark_store::kept::{Builder, Part, PartId, queue_name};
-use skylark_store::{ReadResult, Store, StoreError};
+use skylark_store::{Store, StoreError};
 
 /// A smaller part is merged into the next one once that adds half of its size. A quiet topic then needs few files, and
 /// its records are copied about ten times at most.
@@ -35,9 +33,7 @@ pub(super) struct Copier {
     /// The topics to copy, last one first, each with the position to start at.
     topics: Vec<(String, LogPos)>,
     current: (String, LogPos),
-    /// The queues of the current topic whose next entry is unknown, and the next entries of the others.
-    unread: Vec<(Source, QueueOffset)>,
-    heads: OrdMap<LogPos, (Source, QueueOffset, CqUnit)>,
+    records: Merge,
     builder: Builder,
     batch: Vec<(PartId, Vec<u8>)>,
     batch_bytes: u64,
@@ -98,7 +94,7 @@ impl<S: Store> Broker<S> {
                     return Ok(false);
                 }
             }
-            let is_topic_done = copier.unread.is_empty() && copier.heads.is_empty();
+            let is_topic_done = copier.records.is_done();
             if is_topic_done || copier.builder.is_full(self.log.segment_size()) {
                 copier.finish_part();
             }
@@ -121,7 +117,7 @@ impl<S: Store> Broker<S> {
                 }
                 budget.spend(1)?;
                 copier.current = copier.topics.pop().unwrap_or_default();
-                copier.unread = self.queues_to_copy(&copier.current.0, copier.current.1);
+                copier.records = Merge::new(self.queues_to_copy(run, &copier.current.0, copier.current.1));
             }
         }
     }
@@ -149,48 +145,37 @@ impl<S: Store> Broker<S> {
         let before = self.retention.missing_bytes;
         self.retention.free_at_failure = self.log.disk_space()[0].map_or(u64::MAX, |disk| disk.free);
         self.retention.missing_bytes = bytes.max(before.saturating_mul(2));
-        if before == 0 || self.config.retention.clean_forcibly && before < u64::MAX {
+        if before == 0 || self.config.retention.can_force() && before < u64::MAX {
             self.log.rerun_retention();
         }
     }
 
-    fn queues_to_copy(&self, topic: &str, from: LogPos) -> Vec<(Source, QueueOffset)> {
+    fn queues_to_copy(&self, run: &Run, topic: &str, from: LogPos) -> Vec<(Source, QueueOffset)> {
         let (queues, kept) = (self.log.queues(), self.log.kept());
         let Some(key) = queues.topic_key(topic) else {
             let start = |source: &Source| kept.offset_before(source.topic_name(queues), from);
             return self.held_queues(topic).into_iter().map(|(source, _)| (source.clone(), start(&source))).collect();
         };
-        (0..queues.queue_count(key))
-            .map(|id| (Source::Queue(key, id), kept.offset_before(&queue_name(topic, id), from)))
-            .collect()
+        // A lite topic can span the queues of its parent, and must have no gap.
+        let is_owed_only = run.shares.get(topic).is_some_and(|it| it.is_owed_only) && !self.has_lite_topics(topic);
+        let start = |id| {
+            let source = Source::Queue(key, id);
+            let name = queue_name(topic, id);
+            // A queue that has kept records must continue them.
+            let offset = if is_owed_only && kept.first_from(&name, 0).is_none() {
+                *run.owed.offsets.get(&source)?
+            } else {
+                kept.offset_before(&name, from)
+            };
+            Some((source, offset))
+        };
+        (0..queues.queue_count(key)).filter_map(start).collect()
     }
 
-    /// Reads the next entry of a queue or, once all are known, copies the oldest record.
+    /// Copies the oldest remaining record of the current topic.
     fn copy_next(&mut self, run: &Run, copier: &mut Copier, budget: &mut Budget) -> Result<(), Pause> {
-        if let Some((source, next)) = copier.unread.last_mut() {
-            budget.spend(1)?;
-            match self.first_retained_from(source, *next)? {
-                (offset, Some(unit)) if unit.size == 0 => {
-                    *next = self.log.repair_blocking_gap().map_or(Ok(offset + 1), Err)?;
-                }
-                (offset, Some(unit)) if unit.at < copier.current.1 => *next = offset + 1,
-                (offset, unit) => {
-                    let head = copier.unread.pop().zip(unit.filter(|unit| unit.at < run.limit));
-                    copier.heads.extend(head.map(|((source, _), unit)| (unit.at, (source, offset, unit))));
-                }
-            }
+        let Some((unit, slice)) = self.peek_merged(&mut copier.records, copier.current.1..run.limit, budget)? else {
             return Ok(());
-        }
-        let Some((_, (source, offset, unit))) = copier.heads.first_key_value() else { return Ok(()) };
-        budget.spend(unit.size as usize / 2048)?;
-        let slice = match self.log.read(unit.at, unit.size as usize) {
-            ReadResult::Ready(slice) => Some(slice),
-            ReadResult::Missing(missing) => {
-                let next =
-                    (*offset..).take(READ_AHEAD_RECORDS).map_while(|at| self.first_retained_from(source, at).ok()?.1);
-                return Err(self.log.read_ahead(missing, next.take_while(|unit| unit.at < run.limit)).into());
-            }
-            ReadResult::Corrupt | ReadResult::Trimmed => None,
         };
         match slice.as_ref().map(|slice| Record::parse(slice.as_ref())) {
             Some(Ok((record, _))) if record.position == unit.at && record.verify().is_ok() => {
@@ -198,7 +183,7 @@ impl<S: Store> Broker<S> {
             }
             _ => self.log.record_corruption([CorruptRange { at: unit.at, len: unit.size.into() }].into()),
         }
-        copier.unread.extend(copier.heads.pop_first().map(|(_, (source, offset, _))| (source, offset + 1)));
+        copier.records.advance();
         Ok(())
     }
 }

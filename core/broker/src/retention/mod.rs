@@ -6,20 +6,17 @@
 //! | The other nodes of a Raft group | The leader decides, and disk usage counts only on a majority (`raft::log_start`) |
 //! | A delayed, timer or half message | It is carried to the end of the log, or else limits the deletion (`pending`) |
 //! | A topic's retention | Its records are copied out of the segments, unless they yield to a shortage of space (`plan`, `space`, `keep`) |
-//! | A hold | Its uncommitted messages are copied too, or else limit the deletion (`limits::holds`) |
-//! | Any other group's uncommitted messages | Yield to age and, with `cleanFileForciblyEnable`, to the disk (in a browser, only to its reported usage), to producers and to the bridges of other topics (`limits::bridges`) |
-//! | Unread dead letters in a store over a browser's quota | They are copied like a hold's messages (`plan`) |
-//! | Bridged messages that no one has read | The same, in a topic without a group |
+//! | An owed message (`limits::owed`) | It is copied too, or else limits the deletion (`owed`, `space`, `scan`) |
 //! | A durable lane | It is renewed first |
 //!
-//! `scan` finds the claimed messages, `deletion` runs the stages of a run, and `limits::admission` makes a send wait, or
+//! `deletion` runs the stages of a run. `measure` sizes each topic's backlog, and `limits::admission` makes a send wait, or
 //! refuses it, when the log is full. `erasure` makes the segments of a quiet broker due. Claims have no state of their own, so they also apply on replicas and after a restart.
 //!
-//! Invariants (DUR-9, DUR-11):
-//! - A held or deferred message is deleted only with `whenLogFull=dropOldest`, or on a replica whose disk is completely
-//!   full.
-//! - History is deleted early only if the broker would otherwise refuse sends, and can then accept them (DUR-13).
-//! - A run that precedes the need for space (`log::headroom`) overrides no claim.
+//! Invariants (DUR-8, DUR-9, DUR-11):
+//! - An owed message is deleted only if its topic's retention or a setting asks for that.
+//! - History (DUR-13), a held message or a deferred one is deleted early only with `whenLogFull=dropOldest`.
+//! - A replica whose disk is completely full may delete any of them.
+//! - A run that precedes the need for space (`log::headroom`) overrides no group's claim.
 //! - The broker that decides to delete a claimed message reports the loss.
 //! - Nothing that ends a claim is refused at the limit: commits, a holding group's dead letters, and deliveries of
 //!   deferred messages.
@@ -30,9 +27,13 @@ mod erasure;
 mod export;
 mod history;
 mod keep;
+mod measure;
+mod merge;
+mod owed;
 mod pending;
 mod plan;
 mod report;
+mod resolved;
 mod scan;
 mod shares;
 mod space;
@@ -49,7 +50,7 @@ use skylark_store::consume_queue::TopicKey;
 
 use super::consume::source::Source;
 use super::log::PlannedDeletion;
-use crate::limits::state::{Blocker, Claim, HoldCounts, Obstacle};
+use crate::limits::state::{Backlogs, Blocker, Claim, HoldCounts, Obstacle, Resolved};
 
 /// The first message of a queue that a group has not committed.
 #[derive(Clone, Debug)]
@@ -78,6 +79,11 @@ struct Run {
     is_mirrored: bool,
     /// The share of each topic that may keep records.
     shares: OrdMap<String, shares::Share>,
+    /// Whether the run looks for the oldest owed message of every topic, and measures the backlogs.
+    is_measuring: bool,
+    owed: owed::Owed,
+    /// The position below which each topic with a retention of its own has expired.
+    expired: OrdMap<String, LogPos>,
     /// The topic table's count of changed retentions when the run began.
     retention_changes: u64,
     /// The effect of the run on history.
@@ -121,8 +127,10 @@ impl Run {
 /// The step that a retention run has reached.
 #[derive(Debug)]
 enum Stage {
-    /// Deciding which records survive. Holds the queues that remain to be read.
-    Planning(Vec<plan::Probe>),
+    /// Reading the new entries of the resend log.
+    Resolving,
+    /// Deciding which records survive. Holds the queues that remain to be read for the topics' retentions.
+    Planning(Vec<(TopicKey, u32)>),
     /// Listing the claims.
     Starting,
     Scanning,
@@ -191,12 +199,16 @@ pub struct RetentionState {
     /// The highest offset at which each queue was pulled, from the first send of a bridge on.
     pub read_ends: Option<OrdMap<(TopicKey, u32), QueueOffset>>,
     pub counts: HoldCounts,
+    pub backlogs: Backlogs,
+    pub resolved: Resolved,
 }
 
 impl RetentionState {
-    /// Creates the state for a log of `size` bytes.
-    pub fn new(size: u64) -> Self {
-        Self { initial_size: size, ..Self::default() }
+    /// Creates the state for a log of `size` bytes that starts at `start`.
+    pub fn new(start: LogPos, size: u64, max_log_bytes: u64) -> Self {
+        // Without a size limit, the first measurement waits for the first scheduled run.
+        let valid_until = if max_log_bytes > 0 { start.plus(max_log_bytes / 2) } else { LogPos(u64::MAX) };
+        Self { initial_size: size, backlogs: Backlogs { valid_until, ..Backlogs::default() }, ..Self::default() }
     }
 
     /// Returns whether a deferred message keeps retention from freeing space. Transactions may then end above the disk

@@ -40,6 +40,8 @@ const BYTES_PER_ENTRY: usize = 1024;
 const MAX_CARRIED_RATIO: u64 = 4;
 /// Time after which a slave considers an overdue timer message delivered, in ms. Apache's master does not report that.
 const SLAVE_GRACE_MS: i64 = 3_600_000;
+/// The age up to which a half message may keep an expired segment, in ms.
+const RECENT_HALF_MS: i64 = 3_600_000;
 
 /// The result of an attempt to release a deferred message's record.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -134,8 +136,13 @@ impl<S: Store> Broker<S> {
                 Some(_) if self.is_slave() || !run.lost_deferred.is_empty() => return Outcome::Kept,
                 Some(_) => return Outcome::Due,
             },
-            // A copy makes the producer's commit wait for a check, so a half message moves only if space is short.
-            HALF_TOPIC if record.position >= run.plan.for_disk.max(run.plan.for_cap) => return Outcome::Kept,
+            // A copy makes the producer's commit wait for a check, so a recent half message moves only if space is short.
+            HALF_TOPIC
+                if record.position >= run.plan.for_disk.max(run.plan.for_cap)
+                    && now.wall - record.stored_at < RECENT_HALF_MS =>
+            {
+                return Outcome::Kept;
+            }
             HALF_TOPIC => self.deferred.transactions.next_op_to_replay().is_none(),
             _ => true,
         };
@@ -219,7 +226,8 @@ impl<S: Store> Broker<S> {
     fn claim_deferred(&self, now: Now, run: &mut Run, record: &Record<'_>, due: i64) {
         let topic = properties::get(record.properties, REAL_TOPIC).unwrap_or_default();
         let held = self.held_topic(topic, record.properties);
-        let (topic, is_hold) = (held.map_or(topic, String::as_str).into(), held.is_some());
+        let is_hold = held.is_some();
+        let topic = held.unwrap_or_else(|| topic.into());
         let segment = self.segment_start(record.position);
         if record.position < run.droppable {
             let due = match record.topic {

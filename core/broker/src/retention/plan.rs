@@ -1,10 +1,10 @@
 //! Decides which records of each topic survive a retention run.
 //!
-//! A topic keeps what its retention or a hold claims. Once any topic has a retention, the others claim their records for
+//! A topic keeps what it owes, and what its retention claims. Once any topic has a retention, the others claim their records for
 //! `fileReservedTime`. If space is short, `space` decides which of these claims yield.
 
 use skylark_core::config::WhenLogFull;
-use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ids::LogPos;
 use skylark_core::ordered::OrdMap;
 use skylark_core::planted::{Bug, planted};
 use skylark_core::prelude::*;
@@ -12,27 +12,18 @@ use skylark_core::record::TIMER_TOPIC;
 use skylark_core::record::delay::SCHEDULE_TOPIC;
 use skylark_core::retention::Reason;
 use skylark_core::topic_attributes::Retention;
-use skylark_core::wire::names::is_system_group;
 use skylark_store::Store;
+use skylark_store::consume_queue::TopicKey;
 use skylark_store::kept::{Part, queue_name};
 
 use super::Run;
+use super::owed::claim_of;
 use super::scan::{Budget, Pause};
 use super::shares::{NOTHING, Previous, Share};
 use super::space::{History, Space};
 use crate::Broker;
 use crate::consume::source::Source;
-use crate::tables::topics::DLQ;
 use crate::topics::retention::Retentions;
-
-/// A queue whose oldest claimed record the plan has yet to find.
-#[derive(Debug)]
-pub(super) struct Probe {
-    topic: String,
-    source: Source,
-    /// The held offsets, or `None` to find the first unexpired message.
-    held: Option<(QueueOffset, QueueOffset)>,
-}
 
 impl Run {
     /// Returns the share that keeps the most of a topic or of a held lite topic.
@@ -43,42 +34,32 @@ impl Run {
 }
 
 impl<S: Store> Broker<S> {
-    /// Lists the topics that may keep records, and returns the queues to read for them.
-    pub(super) fn list_shares(&self, run: &mut Run) -> Vec<Probe> {
-        let (topics, kept, is_deleting) = (&self.committed_tables().topics, self.log.kept(), run.limit > run.old_start);
+    /// Lists the topics that may keep records, and returns the queues in which to find the first unexpired message.
+    pub(super) fn list_shares(&self, run: &mut Run) -> Vec<(TopicKey, u32)> {
+        let topics = &self.committed_tables().topics;
+        let kept = self.log.kept();
+        let is_deleting = run.limit > run.old_start;
         let mut probes = Vec::new();
-        if kept.is_empty() && !(is_deleting && self.can_lose(run) && self.replicas_can_keep()) {
-            return probes;
+        if run.is_measuring {
+            self.probe_holds(run);
         }
-        let unclaimed = Share { floor: NOTHING, ..Share::default() };
         for part in kept.parts() {
             if !run.shares.contains_key(&part.topic) {
                 // If nothing expires, an erasure has made parts of messages that stay until space is short.
                 let stays = !self.config.retention.expires
                     && topics.get(&part.topic).is_some()
-                    && !self.active_holds().any(|hold| self.is_held_by(hold, &part.topic));
-                run.shares.insert(part.topic.clone(), if stays { Share::default() } else { unclaimed.clone() });
+                    && self.holders(&part.topic).is_empty();
+                run.shares.insert(part.topic.clone(), if stays { Share::default() } else { Share::unclaimed() });
             }
         }
-        let by_age = match run.plan.disk_reason {
-            _ if !self.config.retention.expires => LogPos(0),
-            Reason::Disk => run.plan.for_age.max(run.plan.for_disk),
-            _ => run.plan.for_age,
-        };
+        let by_age = self.expired_start(run);
         let has_retentions = topics.has_retentions() || self.tables.topics.has_retentions();
         for topic in topics.after(None).take_while(|_| has_retentions) {
             let (name, policy) = (&topic.config.name, topic.policy);
             if self.is_system_topic(name) || !is_deleting && !run.shares.contains_key(name) {
                 continue;
             }
-            let expired_by = |retention: Retention| {
-                let age = retention.max_age_ms(self.default_retention_ms());
-                let old = kept
-                    .parts_of(name)
-                    .take_while(|part| part.newest.0.max(policy.arrived_at) < self.now.wall.0.saturating_sub(age));
-                let expired = old.last().map_or(LogPos(0), |part| part.id.to);
-                if by_age > run.old_start && age <= self.default_retention_ms() { expired.max(by_age) } else { expired }
-            };
+            let expired_by = |retention| self.expired_by(retention, name, policy.arrived_at, by_age);
             let Retentions { current, previous } = self.retentions_of(name);
             let mut expired = expired_by(current);
             if planted(Bug::ConsumedHistoryDeleted) && current.ms.is_some() && current != Retention::FOREVER {
@@ -90,11 +71,7 @@ impl<S: Store> Broker<S> {
                 && !(self.tables.topics.has_drain_topic() && self.log.light_count(Some(name)) > 0)
                 && self.tables.topics.get(name).is_some_and(|live| live.policy == policy);
             let ids = 0..if can_search { self.log.queues().queue_count(topic.key) } else { 0 };
-            probes.extend(ids.map(|id| Probe {
-                topic: name.clone(),
-                source: Source::Queue(topic.key, id),
-                held: None,
-            }));
+            probes.extend(ids.map(|id| (topic.key, id)));
             let floor = if can_search { NOTHING } else { expired };
             run.shares.insert(
                 name.clone(),
@@ -108,42 +85,50 @@ impl<S: Store> Broker<S> {
                         expired: expired_by(previous),
                         size_limit: previous.bytes,
                         is_history: self.is_history(previous),
+                        is_owed_expiring: previous.is_set() || self.config.retention.expires_owed(),
                     }),
                     ..Share::default()
                 },
             );
         }
-        for hold in self.active_holds() {
-            for topic in self.held_topics(hold).into_iter().filter(|topic| !self.is_system_topic(topic)) {
-                run.shares.entry(topic.into()).or_insert_with(|| unclaimed.clone());
-                for (source, end) in self.held_queues(topic) {
-                    let held = Some((self.uncommitted_from(&hold.group, &source), end));
-                    probes.push(Probe { topic: topic.into(), source, held });
-                }
-            }
-        }
-        if self.config.in_browser {
-            self.hold_dead_letters(run, &mut probes);
-        }
         probes
     }
 
-    /// Holds the unread dead letters of a store over its quota, and later their parts until those expire. Unread messages
-    /// do not yield to a quota, so one dead letter would otherwise keep all later segments.
-    fn hold_dead_letters(&self, run: &mut Run, probes: &mut Vec<Probe>) {
-        let (kept, is_over_quota) = (self.log.kept(), self.log.store().is_over_quota());
-        let cutoff = self.now.wall.0.saturating_sub(self.default_retention_ms());
-        for topic in self.tables.topics.iter().map(|topic| &*topic.name).filter(|name| name.starts_with(DLQ)) {
-            let oldest = kept.parts_of(topic).find(|part| part.newest.0 >= cutoff).map(|part| part.id.from);
-            let Some(start) = is_over_quota.then_some(LogPos(0)).or(oldest) else { continue };
-            run.shares.entry(topic.into()).or_insert(Share { floor: NOTHING, ..Share::default() });
-            for (source, end) in self.held_queues(topic) {
-                let groups = self.tables.offsets.groups_of_topic(topic).filter(|group| !is_system_group(group));
-                let unread = groups.map(|group| self.claimed_from(group, &source)).min();
-                let unread = unread.unwrap_or_else(|| self.claimed_from("", &source));
-                let from = unread.max(kept.offset_before(&queue_name(topic, source.queue_id()), start));
-                probes.push(Probe { topic: topic.into(), source, held: Some((from, end)) });
+    /// Returns the start of the first segment that a run does not delete for its age.
+    pub(super) fn expired_start(&self, run: &Run) -> LogPos {
+        match run.plan.disk_reason {
+            _ if !self.config.retention.expires => LogPos(0),
+            Reason::Disk => run.plan.for_age.max(run.plan.for_disk),
+            _ => run.plan.for_age,
+        }
+    }
+
+    /// Returns the position below which a topic's records are older than a retention. The segments below `by_age` are
+    /// older than `fileReservedTime`.
+    fn expired_by(&self, retention: Retention, topic: &str, arrived_at: i64, by_age: LogPos) -> LogPos {
+        let age = retention.max_age_ms(self.default_retention_ms());
+        let is_old = |part: &&Part| part.newest.0.max(arrived_at) < self.now.wall.0.saturating_sub(age);
+        let expired = self.log.kept().parts_of(topic).take_while(is_old).last().map_or(LogPos(0), |part| part.id.to);
+        if by_age > self.log.start() && age <= self.default_retention_ms() { expired.max(by_age) } else { expired }
+    }
+
+    /// Records in each share what the topic's retention and the settings allow for its owed records.
+    fn apply_settings(&self, run: &mut Run) {
+        let policy = &self.config.retention;
+        let by_age = self.expired_start(run);
+        let is_for_cap = run.plan.for_cap.max(run.plan.for_headroom) > run.old_start;
+        for (name, share) in &mut run.shares {
+            let own = self.committed_tables().topics.get(name).map(|topic| topic.policy).unwrap_or_default();
+            if !run.is_measuring {
+                // Until the next search, every kept record counts as owed.
+                share.owed = Some(LogPos(0));
+                share.held = (!self.holders(name).is_empty()).then_some(LogPos(0));
             }
+            if policy.expires_owed() && !share.has_retention {
+                share.expired = share.expired.max(self.expired_by(Retention::default(), name, own.arrived_at, by_age));
+            }
+            share.is_owed_expiring = own.has_retention() || policy.expires_owed();
+            share.is_owed_evictable = policy.evicts_owed() || is_for_cap && self.can_evict(&claim_of("", name, false));
         }
     }
 
@@ -159,50 +144,41 @@ impl<S: Store> Broker<S> {
     }
 
     /// Runs one step of the plan. Returns `Ok` when every share has its floor.
-    pub(super) fn continue_plan(&mut self, run: &mut Run, probes: &mut Vec<Probe>) -> Result<(), Pause> {
+    pub(super) fn continue_plan(&mut self, run: &mut Run, probes: &mut Vec<(TopicKey, u32)>) -> Result<(), Pause> {
         if self.log.is_writing_parts() {
             return Err(Pause::For(10));
         }
         let mut budget = Budget::new();
-        while let Some(Probe { topic, source, held }) = probes.last() {
+        while let Some(&(topic, id)) = probes.last() {
             budget.spend(1)?;
-            let from = match (held, source) {
-                (Some((from, _)), _) => *from,
-                (None, Source::Queue(topic, id)) => match self.served_bounds(*topic, *id)? {
-                    bounds if bounds.min < bounds.max && bounds == self.log.queues().bounds(*topic, *id) => {
-                        run.shares.entry(self.log.queues().topic_name(*topic).into()).or_default().floor = LogPos(0);
-                        bounds.max
-                    }
-                    bounds => bounds.min,
-                },
-                (None, Source::Light(_)) => 0,
+            let bounds = self.served_bounds(topic, id)?;
+            let floor = if bounds.min < bounds.max && bounds == self.log.queues().bounds(topic, id) {
+                LogPos(0)
+            } else {
+                self.first_intact_from(&Source::Queue(topic, id), bounds.min)?.map_or(NOTHING, |(_, unit)| unit.at)
             };
-            let (mut offset, mut unit) = self.first_retained_from(source, from)?;
-            while unit.is_some_and(|unit| unit.size == 0) {
-                (offset, unit) = self.first_retained_from(source, offset + 1)?;
-            }
-            match (run.shares.get_mut(topic).zip(unit), held) {
-                (Some((share, unit)), Some((_, end))) => {
-                    share.held = Some(unit.at.min(share.held.unwrap_or(NOTHING)));
-                    // Lite topics have no count of their bytes.
-                    if let Source::Light(name) = source {
-                        let count = end.saturating_sub(offset.max(self.log.kept().offset_before(name, run.old_start)));
-                        share.due = share.due.max(count * u64::from(unit.size));
-                    }
-                }
-                (Some((share, unit)), None) => share.floor = share.floor.min(unit.at),
-                (None, _) => {}
+            if let Some(share) = run.shares.get_mut(self.log.queues().topic_name(topic)) {
+                share.floor = share.floor.min(floor);
             }
             probes.pop();
         }
-        let has_claims = run.shares.values().any(|share| share.has_claim(run.limit));
-        if !has_claims && self.log.kept().is_empty() {
+        if run.is_measuring {
+            self.find_owed(run, &mut budget)?;
+        }
+        let has_claims = run.shares.values().any(|share| share.has_claim(run.limit)) || !self.log.kept().is_empty();
+        let needs_sizes = has_claims || !run.owed.oldest.is_empty() || self.tables.topics.has_retentions();
+        let is_counting = needs_sizes && self.log.is_counting_sizes();
+        if has_claims && is_counting && run.plan.target() > run.old_start {
+            return Err(Pause::For(10));
+        }
+        if run.is_measuring && !is_counting {
+            self.measure_backlogs(run);
+        }
+        if !has_claims {
             run.shares.clear();
             return Ok(());
         }
-        if self.log.is_counting_sizes() && run.plan.target() > run.old_start {
-            return Err(Pause::For(10));
-        }
+        self.apply_settings(run);
         self.check_copy_space();
         // A segment is deleted only after its copy, so a run copies at most about one segment.
         let ((mut shares, mut history), segment) = (self.divide_space(run), self.log.segment_size());
@@ -215,6 +191,13 @@ impl<S: Store> Broker<S> {
         } else if run.limit > run.old_start.plus(segment) && (copied > segment || self.retention.missing_bytes > 0) {
             (run.limit, run.is_partial) = (run.old_start.plus(segment), true);
             (shares, history) = self.divide_space(run);
+        }
+        let expiring = shares.iter().filter(|(_, share)| share.is_owed_expiring);
+        run.expired = expiring.map(|(name, share)| (name.clone(), share.expired)).collect();
+        // Without a copy, the owed messages keep their segments.
+        if self.log.kept().is_empty() && !(self.can_lose(run) && self.replicas_can_keep()) {
+            run.shares.clear();
+            return Ok(());
         }
         if history == History::Yields {
             self.log.delay_sends();
@@ -252,10 +235,11 @@ impl<S: Store> Broker<S> {
             over_cap: if run.plan.for_cap > run.old_start { over_cap } else { 0 },
             pending_bytes: self.pending_bytes(TIMER_TOPIC) + self.pending_bytes(SCHEDULE_TOPIC),
             is_slave: self.is_slave() && !self.is_raft_node(),
-            keeps_history: self.config.when_log_full == WhenLogFull::KeepHistory,
+            keeps_history: self.config.when_log_full != WhenLogFull::DropOldest,
+            is_for_age: self.expired_start(run).max(run.plan.for_age) > run.old_start,
             has_retentions: self.tables.topics.has_retentions(),
             max_log_bytes: self.config.max_log_bytes,
-            clean_forcibly: self.config.retention.clean_forcibly,
+            can_force: self.config.retention.can_force(),
             missing_bytes: self.retention.missing_bytes,
         };
         space.divide(run.shares.clone())

@@ -1,19 +1,21 @@
-//! Finds the messages that consumer groups claim. The scan reads one entry of each queue with uncommitted messages.
+//! Finds the owed messages that a run does not copy. They limit its deletion, or count as lost if a setting lets them go.
 //!
 //! Invariant: one step does a bounded amount of work and has at most one load in flight.
 
+use core::mem;
+
 use skylark_core::config::WhenLogFull;
 use skylark_core::ids::{LogPos, QueueOffset};
-use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::ordered::OrdMap;
 use skylark_core::prelude::*;
 use skylark_core::record::{Record, properties};
 use skylark_core::retention::Reason;
 use skylark_core::time::{Now, Unix};
-use skylark_core::wire::names::is_system_group;
 use skylark_store::consume_queue::CqUnit;
 use skylark_store::{CacheMiss, Store};
 
-use super::shares::{NOTHING, Share};
+use super::owed::{Owed, claim_of};
+use super::shares::Share;
 use super::space::History;
 use super::{Head, Run, Stage};
 use crate::Broker;
@@ -93,16 +95,20 @@ impl<S: Store> Broker<S> {
             WhenLogFull::DropOldest => plan.needed().min(self.segment_start(self.log.end())),
             // A slave that cannot append stops replicating, and its master still has the messages.
             _ if self.is_slave() && !self.is_raft_node() => plan.needed_to_append,
-            WhenLogFull::Refuse | WhenLogFull::KeepHistory => LogPos(0),
+            WhenLogFull::Refuse => LogPos(0),
         };
-        let mut run = Run {
+        let is_measuring = plan.target().max(plan.needed_to_send) > self.log.start() || self.is_measurement_due();
+        Run {
             is_mirrored,
+            is_measuring,
+            owed: Owed::default(),
+            expired: OrdMap::new(),
             shares: OrdMap::new(),
             retention_changes: self.tables.topics.retention_changes,
             history: History::Stays,
             has_drops: false,
             is_partial: false,
-            stage: Stage::Starting,
+            stage: if is_mirrored { Stage::Starting } else { Stage::Resolving },
             plan,
             old_start: self.log.start(),
             old_end: self.log.end(),
@@ -118,11 +124,7 @@ impl<S: Store> Broker<S> {
             obstacles: Vec::new(),
             lost_heads: Vec::new(),
             lost_deferred: OrdMap::new(),
-        };
-        if !is_mirrored {
-            run.stage = Stage::Planning(self.list_shares(&mut run));
         }
-        run
     }
 
     /// Returns whether the messages that a run deletes are gone for consumers, as opposed to only for this replica.
@@ -132,7 +134,7 @@ impl<S: Store> Broker<S> {
 
     /// Lists the queues that the scan must read. A run that deletes nothing still measures the holds.
     pub(super) fn list_claims(&self, run: &mut Run) -> Result<(), Pause> {
-        let (offsets, queues) = (&self.tables.offsets, self.log.queues());
+        let queues = self.log.queues();
         if let History::Blocks(topic) = &run.history
             && let Some(key) = queues.topic_key(topic)
         {
@@ -142,66 +144,16 @@ impl<S: Store> Broker<S> {
             run.limit = run.old_start;
         }
         let is_deciding = (run.limit > run.old_start || run.has_drops) && run.plan.disk_reason != Reason::Leader;
-        let has_groups = is_deciding && self.can_lose(run);
-        // A group can lag in millions of lite topics, so select them by the time of their oldest unconsumed message.
-        let first_kept = if has_groups && run.limit > run.old_start && offsets.light.count() > 0 {
-            self.log.record_at(run.limit)?
-        } else {
-            None
-        };
-        let stored_at = first_kept.and_then(|slice| Some(Record::parse(slice.as_ref()).ok()?.0.stored_at));
-        // Moved lite messages keep their store times, so the log of their new home is not ordered by time.
-        let cutoff = stored_at.filter(|_| !self.tables.topics.has_drain_topic()).unwrap_or(Unix(i64::MAX));
-        let is_forced = has_groups && run.reason() == Reason::Forced;
-        let is_early = is_forced || has_groups && run.plan.for_cap.max(run.plan.for_headroom) > run.old_start;
         // A slave that deletes before its master can drop history, which a promotion must report.
         if is_deciding && !run.is_mirrored {
+            let lite_cutoff = self.lite_cutoff(run)?;
             self.list_histories(run);
-        }
-        let may_lose = |topic: &str| run.shares.get(topic).is_none_or(|share| share.floor > LogPos(0));
-        let mut add = |group: &str, topic: &str, is_hold, sources: Vec<(Source, QueueOffset)>| {
-            let (claim, count) = (run.claims.len(), run.heads.len());
-            for (source, end) in sources {
-                let offset = self.claimed_from(group, &source);
-                run.heads.extend((offset < end).then_some(Head {
-                    claim,
-                    source,
-                    offset,
-                    popped_end: QueueOffset::MAX,
-                }));
-            }
-            if run.heads.len() > count {
-                run.claims.push(Claim { group: group.into(), topic: topic.into(), is_hold, is_history: false });
-            }
-        };
-        // A full disk or a bridge's backlog can also overtake a group that the broker has not seen yet.
-        for topic in self.tables.topics.iter().take_while(|_| is_early).map(|topic| &*topic.name) {
-            if may_lose(topic) && !self.has_consumers(topic) && !self.is_system_topic(topic) {
-                add("", topic, false, self.held_queues(topic));
-            }
-        }
-        for group in offsets.groups().filter(|group| has_groups && !is_system_group(group)) {
-            for topic in
-                offsets.topics(group).into_iter().filter(|topic| may_lose(topic) && !self.has_hold(group, topic))
-            {
-                let mut sources =
-                    offsets.queue_offsets(group, topic).map_or_else(Vec::new, |_| self.held_queues(topic));
-                let lagging = offsets.light.backlog(group, topic).into_iter().flat_map(Backlog::lagging);
-                let old = lagging.take_while(|(_, position)| position.since <= cutoff);
-                let unheld = old.filter(|(name, _)| self.light_holds(name).all(|hold| hold.group != group));
-                sources.extend(unheld.map(|(name, _)| (Source::Light((&**name).into()), QueueOffset::MAX)));
-                add(group, topic, false, sources);
-            }
-        }
-        for topic in self.tables.topics.iter().take_while(|_| has_groups && !is_forced).map(|topic| &*topic.name) {
-            if let Some(group) = self.retry_group_without_offset(topic).filter(|group| !self.has_hold(group, topic)) {
-                add(group, topic, false, self.held_queues(topic));
-            }
+            self.list_owed(run, lite_cutoff);
         }
         // The scan starts with the last head, so an error names a hold rather than another group in the same segment.
         for hold in self.active_holds() {
             for topic in self.held_topics(hold) {
-                add(&hold.group, topic, true, self.held_queues(topic));
+                self.add_heads(run, claim_of(&hold.group, topic, true), self.queue_starts(topic));
             }
         }
         for key in HOLDING_TOPICS.into_iter().filter_map(|name| queues.topic_key(name)).filter(|_| is_deciding) {
@@ -210,24 +162,69 @@ impl<S: Store> Broker<S> {
         Ok(())
     }
 
-    /// Adds the groups that have committed their first offset in a topic since the scan, so that their losses are counted.
-    pub(super) fn list_late_claims(&self, run: &mut Run) {
-        let (offsets, can_lose) = (&self.tables.offsets, self.can_lose(run));
-        let known: OrdSet<_> = run.claims.iter().map(|claim| (claim.group.clone(), claim.topic.clone())).collect();
-        for group in offsets.groups().filter(|group| can_lose && !is_system_group(group)) {
-            for topic in offsets.topics(group) {
-                if offsets.queue_offsets(group, topic).is_none() || known.contains(&(group.into(), topic.into())) {
-                    continue;
-                }
-                let claim = run.claims.len();
-                run.claims.push(Claim { group: group.into(), topic: topic.into(), is_hold: false, is_history: false });
-                for (source, end) in self.held_queues(topic) {
-                    let offset = self.first_retained_offset(&source, self.claimed_from(group, &source)).unwrap_or(end);
-                    // The position is unknown, and `limit` keeps the head out of the expected losses.
-                    let head = Head { claim, source, offset, popped_end: QueueOffset::MAX };
-                    run.lost_heads.extend((offset < end).then_some((run.limit, head)));
-                }
+    /// Returns a store time after which no lite message is in the due segments. A group can lag in millions of lite topics,
+    /// so the scan selects them by the time of their oldest unconsumed message.
+    fn lite_cutoff(&self, run: &Run) -> Result<Unix, CacheMiss> {
+        // Moved lite messages keep their store times, so the log of their new home is not ordered by time.
+        let is_ordered = !self.tables.topics.has_drain_topic();
+        let is_useful = is_ordered && run.limit > run.old_start && self.tables.offsets.light.count() > 0;
+        let first_kept = if is_useful { self.log.record_at(run.limit)? } else { None };
+        Ok(first_kept.and_then(|slice| Some(Record::parse(slice.as_ref()).ok()?.0.stored_at)).unwrap_or(Unix(i64::MAX)))
+    }
+
+    /// Lists the claims on each topic whose oldest owed message is due and may not be copied.
+    fn list_owed(&self, run: &mut Run, lite_cutoff: Unix) {
+        let offsets = &self.tables.offsets;
+        let due_end = run.limit.max(run.plan.for_cap).max(run.old_start);
+        for (topic, oldest) in mem::take(&mut run.owed.oldest) {
+            let is_copied = run.shares.get(&topic).is_some_and(|share| share.floor <= oldest.at && !share.is_blocking);
+            if oldest.at >= due_end || is_copied || !self.can_be_owed(&topic) {
+                continue;
             }
+            if let Some(sources) = run.owed.without_group.remove(&topic) {
+                self.add_heads(run, claim_of("", &topic, false), sources);
+            }
+            let groups = offsets.groups_of_topic(&topic).chain(self.retry_group_without_offset(&topic));
+            for group in groups.filter(|group| self.is_owed_group(group) && !self.has_hold(group, &topic)) {
+                let mut sources = self.lagging_light_queues(group, &topic, lite_cutoff);
+                if offsets.queue_offsets(group, &topic).is_some() || offsets.light.backlog(group, &topic).is_none() {
+                    sources.extend(self.queue_starts(&topic));
+                }
+                // The cutoff misses a lite message if the clock was set back after it.
+                let is_missing = |(source, _): &(Source, _)| sources.iter().all(|(listed, _)| listed != source);
+                sources.extend(oldest.queue.clone().filter(|queue| oldest.claim.group == group && is_missing(queue)));
+                self.add_heads(run, claim_of(group, &topic, false), sources);
+            }
+        }
+        // Light queues that are not lite topics cannot be copied.
+        for group in offsets.light.groups_of_parent("").filter(|group| self.is_owed_group(group)) {
+            self.add_heads(run, claim_of(group, "", false), self.lagging_light_queues(group, "", lite_cutoff));
+        }
+    }
+
+    /// Returns the light queues of a parent in which a group has no hold, and has not consumed a message from before `cutoff`.
+    fn lagging_light_queues(&self, group: &str, parent: &str, cutoff: Unix) -> Vec<(Source, QueueOffset)> {
+        let lagging = self.tables.offsets.light.backlog(group, parent).into_iter().flat_map(Backlog::lagging);
+        let old = lagging.take_while(|(_, position)| position.since <= cutoff);
+        let unheld = old.filter(|(name, _)| !self.light_holders(name).contains(&group));
+        unheld.map(|(name, _)| (Source::Light((&**name).into()), 0)).collect()
+    }
+
+    fn queue_starts(&self, topic: &str) -> Vec<(Source, QueueOffset)> {
+        self.held_queues(topic).into_iter().map(|(source, _)| (source, 0)).collect()
+    }
+
+    /// Adds a claim with the first message that it covers in each queue, at or after the given offset.
+    fn add_heads(&self, run: &mut Run, claim: Claim, sources: Vec<(Source, QueueOffset)>) {
+        let count = run.heads.len();
+        for (source, from) in sources {
+            let offset = from.max(self.claim_start(&claim, &source));
+            if !matches!(source, Source::Queue(topic, id) if offset >= self.log.queues().bounds(topic, id).max) {
+                run.heads.push(Head { claim: run.claims.len(), source, offset, popped_end: QueueOffset::MAX });
+            }
+        }
+        if run.heads.len() > count {
+            run.claims.push(claim);
         }
     }
 
@@ -251,8 +248,8 @@ impl<S: Store> Broker<S> {
         }
     }
 
-    /// Returns whether an unread message in a topic without a group is claimed. `maxLogBytes` may rotate out
-    /// local messages, and a lite topic's readers do not read its parent's queues.
+    /// Returns whether an evictable message in a topic without a group makes a bridge wait for a reader. `maxLogBytes` may
+    /// rotate out local messages, and a lite topic's readers do not read its parent's queues.
     fn awaits_reader(&self, at: LogPos) -> Result<bool, CacheMiss> {
         let slice = self.log.record_at(at)?;
         let Some(Ok((record, _))) = slice.as_ref().map(|slice| Record::parse(slice.as_ref())) else { return Ok(false) };
@@ -271,12 +268,6 @@ impl<S: Store> Broker<S> {
     /// Runs one step of a scan. Returns `Ok` when the scan is complete.
     pub(super) fn continue_scan(&mut self, now: Now, run: &mut Run) -> Result<(), Pause> {
         let mut budget = Budget::new();
-        let for_disk = match self.config.in_browser {
-            false => run.plan.for_disk,
-            true if now.mono.ms_since(self.statistics.started.mono) < BROWSER_GRACE_MS => LogPos(0),
-            true => run.plan.for_disk.min(run.plan.for_usage),
-        };
-        let unheld = run.droppable.max(run.plan.for_age).max(for_disk).max(self.log.forced_start());
         while let Some(head) = run.heads.last_mut() {
             budget.spend(1)?;
             let (offset, unit) = self.first_retained_from(&head.source, head.offset)?;
@@ -286,9 +277,8 @@ impl<S: Store> Broker<S> {
                 continue;
             }
             let claim = run.claims[head.claim].clone();
-            let share = run.share(&claim.topic).cloned().unwrap_or(Share { floor: NOTHING, ..Share::default() });
-            let is_optional = claim.group.is_empty() && run.reason() != Reason::Forced;
-            let end = run.limit.max(run.plan.for_cap);
+            let share = run.share(&claim.topic).cloned().unwrap_or_else(Share::unclaimed);
+            let expired = run.expired.get(&claim.topic).copied().filter(|_| !claim.is_hold).unwrap_or_default();
             let unit = match unit {
                 Some(unit) if claim.is_history => {
                     if unit.at < share.floor.min(run.limit.max(run.old_start)) {
@@ -296,21 +286,19 @@ impl<S: Store> Broker<S> {
                     }
                     None
                 }
-                Some(unit) if is_optional && (unit.at >= end || !self.awaits_reader(unit.at)?) => None,
                 unit => unit,
             };
-            let droppable = if claim.is_hold { run.droppable } else { unheld }.max(run.old_start);
-            let survives = run.is_mirrored || unit.is_some_and(|unit| unit.at >= share.floor);
-            // The copy of a few dead letters is retried, because a browser frees its space late.
-            let is_too_large = |share: &Share| {
-                self.log.store().is_over_quota()
-                    && self.retention.missing_bytes > 0
-                    && share.due > QUOTA_RESERVED_BYTES as u64
+            let droppable = match unit {
+                Some(unit) => self.droppable_end(run, &claim, unit.at)?.max(expired).max(run.old_start),
+                None => run.old_start,
             };
-            let is_blocking = run
-                .shares
-                .get(&claim.topic)
-                .is_some_and(|share| share.is_blocking && (claim.is_hold || is_too_large(share)));
+            let survives = run.is_mirrored || unit.is_some_and(|unit| unit.at >= share.floor);
+            // The copy of a few messages is retried, because a browser frees its space late.
+            let is_retried = |share: &Share| {
+                let is_small = share.due <= QUOTA_RESERVED_BYTES as u64 || self.retention.missing_bytes == 0;
+                !claim.is_hold && self.log.store().is_over_quota() && is_small
+            };
+            let is_blocking = run.shares.get(&claim.topic).is_some_and(|share| share.is_blocking && !is_retried(share));
             let is_obstacle = is_blocking || !survives && share.floor > run.old_start;
             let bridge = match unit.filter(|unit| is_obstacle && unit.at.max(droppable) < run.plan.for_cap) {
                 Some(_) if claim.is_hold => Some(String::new()),
@@ -326,15 +314,17 @@ impl<S: Store> Broker<S> {
                 run.add_obstacle(segment, claim.clone(), queue.clone(), bridge);
             }
             // A kept record yields only if the oldest segment would.
-            let keeps_part = !survives && (share.expired..run.old_start).contains(&at) && droppable == run.old_start;
+            let keeps_part = !survives && (expired..run.old_start).contains(&at) && droppable == run.old_start;
             if let Some(share) = run.shares.get_mut(&claim.topic).filter(|_| keeps_part) {
                 share.floor = share.floor.min(at);
             }
-            let counts_as_history = claim.group.is_empty() && share.loses_history();
+            // Without a group, a topic's own retention is the expected end of its messages.
+            let has_retention = || self.tables.topics.get(&claim.topic).is_some_and(|it| it.policy.has_retention());
+            let is_unreported = claim.group.is_empty() && (share.loses_history() || at < expired && has_retention());
             if is_obstacle || keeps_part {
                 run.block(segment, claim, Some(queue));
             }
-            if at < run.limit.max(run.old_start) && !survives && !keeps_part && !counts_as_history {
+            if at < run.limit.max(run.old_start) && !survives && !keeps_part && !is_unreported {
                 run.lost_heads.push((at, Head { offset, ..head }));
             }
         }
@@ -343,6 +333,42 @@ impl<S: Store> Broker<S> {
             result.inspect_err(|_| run.deferred.push((queue, next)))?;
         }
         Ok(())
+    }
+
+    /// Returns the position below which the settings let a run delete the messages of a claim, whose first one is at `at`.
+    fn droppable_end(&self, run: &Run, claim: &Claim, at: LogPos) -> Result<LogPos, CacheMiss> {
+        let policy = &self.config.retention;
+        let mut end = run.droppable;
+        if policy.expires_owed() && !claim.is_hold {
+            end = end.max(self.expired_start(run));
+        }
+        if !self.can_evict(claim) {
+            return Ok(end);
+        }
+        let for_disk = match self.config.in_browser {
+            _ if !policy.evicts_owed() || run.plan.disk_reason != Reason::Forced => LogPos(0),
+            false => run.plan.for_disk,
+            true if self.now.mono.ms_since(self.statistics.started.mono) < BROWSER_GRACE_MS => LogPos(0),
+            true => run.plan.for_disk.min(run.plan.for_usage),
+        };
+        let for_cap = run.plan.for_cap.max(run.plan.for_headroom);
+        let yields_to_any_send =
+            self.is_slave() || claim.group.is_empty() && at < for_cap && !self.awaits_reader(at)?;
+        Ok(end.max(for_disk).max(if yields_to_any_send { for_cap } else { self.log.forced_start() }))
+    }
+
+    /// Returns the first message of a queue at or after `from` whose record is not known to be corrupt.
+    pub(super) fn first_intact_from(
+        &self,
+        source: &Source,
+        mut from: QueueOffset,
+    ) -> Result<Option<(QueueOffset, CqUnit)>, CacheMiss> {
+        loop {
+            match self.first_retained_from(source, from)? {
+                (offset, Some(unit)) if unit.size == 0 => from = offset + 1,
+                (offset, unit) => return Ok(unit.map(|unit| (offset, unit))),
+            }
+        }
     }
 
     /// Returns the first retained offset of a queue at or after `from`, with its entry unless it is the queue's end.

@@ -12,9 +12,16 @@ pub(super) struct Share {
     pub floor: LogPos,
     /// The records below this position are beyond the topic's retention.
     pub expired: LogPos,
-    /// The position of the oldest held record.
+    /// The position of the oldest owed record, apart from holds.
+    pub owed: Option<LogPos>,
+    /// Whether the owed records expire with the others, and whether they yield to this run's shortage of space.
+    pub is_owed_expiring: bool,
+    pub is_owed_evictable: bool,
+    /// Whether the records that are not owed have no reason to survive.
+    pub is_owed_only: bool,
+    /// The position of the oldest record that does not yield. That is a held one, or after `space` also an owed one.
     pub held: Option<LogPos>,
-    /// Whether the hold keeps its segments, because a copy would free too little.
+    /// Whether those records keep their segments, because a copy would free too little.
     pub is_blocking: bool,
     /// Whether the topic has a retention of its own.
     pub has_retention: bool,
@@ -38,6 +45,8 @@ pub(super) struct Previous {
     pub expired: LogPos,
     pub size_limit: Option<u64>,
     pub is_history: bool,
+    /// Whether its limits apply to owed records too.
+    pub is_owed_expiring: bool,
 }
 
 /// A class of records. If space is short, the classes yield in this order.
@@ -53,6 +62,11 @@ pub(super) enum Class {
 }
 
 impl Share {
+    /// Returns the share of a topic that keeps nothing.
+    pub(super) fn unclaimed() -> Self {
+        Self { floor: NOTHING, ..Self::default() }
+    }
+
     /// Returns the position below which the surviving records are of `class`, if any can be. Held ones are in no class.
     pub(super) fn end_of(&self, class: Class) -> Option<LogPos> {
         let was_history = self.previous.is_some_and(|previous| previous.is_history);
@@ -66,7 +80,8 @@ impl Share {
 
     /// Returns whether the topic may keep a record below `limit`, before the space is divided.
     pub(super) fn has_claim(&self, limit: LogPos) -> bool {
-        self.floor.min(self.held.unwrap_or(NOTHING)).min(self.previous.map_or(NOTHING, |it| it.expired)) < limit
+        let claims = [Some(self.floor), self.held, self.owed, self.previous.map(|it| it.expired)];
+        claims.into_iter().flatten().any(|at| at < limit)
     }
 
     /// Returns whether the topic gives up records that its own, longer retention still covers.

@@ -29,7 +29,7 @@ impl<S: Store> Broker<S> {
 
     /// Returns the holds that apply now.
     pub(crate) fn active_holds(&self) -> impl Iterator<Item = &Hold> {
-        self.config.hold.iter().chain(self.tables.groups.holds())
+        self.config.hold.iter().chain(self.tables.groups.holds.iter())
     }
 
     /// Returns the groups that keep pop retries in the topic `name`, each with the topic of those retries. There are

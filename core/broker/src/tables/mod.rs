@@ -8,6 +8,7 @@ pub mod deleted;
 pub mod drain_state;
 pub mod edges;
 pub mod group_attributes;
+mod holds;
 mod lookup;
 pub mod offsets;
 pub mod recent_topics;

@@ -7,8 +7,9 @@ use core::ops::Bound;
 
 use super::change_set::ChangeSet;
 use super::group_attributes::{self, bound_topic, hold_of};
+use super::holds::Holds;
 use super::topics::{MAX_GROUP_TOPIC, RETRY, check_characters};
-use skylark_core::config::{BrokerConfig, Hold, Role, limit_reached};
+use skylark_core::config::{BrokerConfig, Role, limit_reached};
 use skylark_core::ordered::OrdMap;
 use skylark_core::prelude::*;
 use skylark_core::time::Unix;
@@ -36,8 +37,6 @@ const MAX_NAME: usize = MAX_GROUP_TOPIC - RETRY.len();
 const MAX_POLICY: usize = 4096;
 /// Maximum length in bytes of the `subscriptionDataSet` field in a consumer group's configuration.
 const MAX_SUBSCRIPTIONS: usize = 16 << 10;
-/// Maximum number of groups that have a hold.
-const MAX_HOLDS: usize = 64;
 /// The bit in a `forbidden` mask that denies the group read access to the topic.
 const NO_READ: i32 = 1 << 2;
 
@@ -50,7 +49,7 @@ pub struct SubscriptionGroups {
     pub forbidden_changes: ChangeSet<(String, String)>,
     table: OrdMap<String, GroupConfig>,
     /// The holds that the groups' attributes define.
-    holds: Vec<Hold>,
+    pub holds: Holds,
     /// Bit masks of the operations that a consumer group may not perform on a topic, keyed by (group, topic).
     forbidden: OrdMap<(String, String), i32>,
     /// The settings of a missing group that this broker must not create.
@@ -66,7 +65,8 @@ impl SubscriptionGroups {
         table.extend(saved.groups.into_iter().map(|group| (group.name.clone(), group)));
         let forbidden = saved.forbidden.into_iter().map(|(group, topic, mask)| ((group, topic), mask)).collect();
         let (changes, forbidden_changes) = (ChangeSet::default(), ChangeSet::default());
-        let holds = table.values().filter_map(hold_of).collect();
+        let mut holds = Holds::default();
+        table.values().for_each(|group| holds.set(&group.name, hold_of(group)));
         Self {
             changes,
             forbidden_changes,
@@ -117,10 +117,6 @@ impl SubscriptionGroups {
         self.table.get(name)
     }
 
-    pub fn holds(&self) -> &[Hold] {
-        &self.holds
-    }
-
     /// Returns the name and the parent topic of each lite group.
     pub fn lite_groups(&self) -> impl Iterator<Item = (&str, &str)> {
         self.table.values().filter_map(|group| Some((&*group.name, bound_topic(group)?)))
@@ -159,8 +155,7 @@ impl SubscriptionGroups {
     pub fn put(&mut self, wall: Unix, group: GroupConfig) {
         self.changes.mark(|| group.name.clone());
         if self.table.get(&group.name) != Some(&group) {
-            self.holds.retain(|hold| hold.group != group.name);
-            self.holds.extend(hold_of(&group));
+            self.holds.set(&group.name, hold_of(&group));
             self.table.insert(group.name.clone(), group);
             self.bump_version(wall);
         }
@@ -178,21 +173,13 @@ impl SubscriptionGroups {
         if self.table.len() + new > config.max_groups {
             return Err(limit_reached("consumer groups", config.max_groups, "maxGroups", "delete unused groups"));
         }
-        let is_new_hold = |hold: &Hold| self.holds.iter().all(|known| known.group != hold.group);
-        let new_holds = groups.iter().filter_map(hold_of).filter(is_new_hold).count();
-        if new_holds > 0 && self.holds.len() + new_holds > MAX_HOLDS {
-            let remark = format!(
-                "the broker has reached its limit of {MAX_HOLDS} consumer groups with the attribute retention.hold; remove it from another group"
-            );
-            return Err(Refusal::new(Code::SYSTEM_BUSY, remark));
-        }
         groups.into_iter().try_for_each(|group| self.set(config, wall, group))
     }
 
     /// Removes a group and its per-topic read restrictions.
     pub fn remove(&mut self, wall: Unix, name: &str) {
         self.changes.mark(|| name.into());
-        self.holds.retain(|hold| hold.group != name);
+        self.holds.set(name, None);
         let count = self.forbidden.len();
         self.forbidden.retain(|key, _| {
             if key.0 == name {

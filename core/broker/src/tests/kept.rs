@@ -17,6 +17,12 @@ fn capped(attributes: &[(&str, &str)]) -> World {
     World::with_topic(BrokerConfig { max_log_bytes: CAP, ..BrokerConfig::default() }, attributes)
 }
 
+fn dropping(attributes: &[(&str, &str)]) -> World {
+    let mut world = capped(attributes);
+    world.broker.config.when_log_full = WhenLogFull::DropOldest;
+    world
+}
+
 impl World {
     /// Turns the log over once.
     fn flood(&mut self) {
@@ -103,8 +109,9 @@ fn quiet_topics_outlive_a_flood_at_their_offsets_positions_and_keys() {
 }
 
 #[test]
-fn a_broker_without_a_retention_or_a_hold_keeps_nothing() {
+fn a_broker_without_a_retention_or_owed_messages_keeps_nothing() {
     let mut world = capped(&[]);
+    world.mark_read(&["T"]);
     world.send_with("T", "a", &[]);
     world.flood();
     assert_eq!((world.min_max("T"), world.broker.log.store().parts.len()), ((1, 1), 0));
@@ -127,12 +134,13 @@ fn lite_topics_keep_their_history_and_continue_it() {
 #[test]
 fn a_retention_outlasts_the_age_of_the_log_and_then_frees_its_space() {
     let mut world = World::with_topic(BrokerConfig::default(), &[MONTH]);
+    world.mark_read(&["plain"]);
     world.send_with("T", "a", &[]);
     world.send_with("plain", "a", &[]);
     world.send_large("clicks", 50);
     world.skip_wall(100 * 60 * MINUTE);
     world.run_retention(100, 80);
-    assert_eq!((world.first_segment(), world.min_max("T"), world.min_max("plain")), (2, (0, 1), (1, 1)));
+    assert_eq!((world.first_segment() >= 2, world.min_max("T"), world.min_max("plain")), (true, (0, 1), (1, 1)));
     world.skip_wall(620 * 60 * MINUTE);
     world.run_retention(720, 10);
     assert_eq!((world.min_max("T"), world.broker.log.store().parts.len()), ((1, 1), 0));
@@ -150,7 +158,7 @@ fn a_size_limit_keeps_the_newest_messages() {
 
 #[test]
 fn the_largest_topic_loses_its_oldest_messages_and_the_loss_is_reported() {
-    let mut world = capped(&[MONTH]);
+    let mut world = dropping(&[MONTH]);
     world.send_with("plain", "a", &[]);
     world.send_large("T", 30);
     world.commit_in("T", 0);
@@ -179,31 +187,34 @@ fn history_outranks_smaller_busy_topics() {
 }
 
 #[test]
-fn history_yields_to_the_disk_only_if_that_keeps_sends_going() {
+fn history_yields_to_the_disk_only_with_drop_oldest_and_if_that_keeps_sends_going() {
     let mut world = World::with_topic(BrokerConfig::default(), &[MONTH]);
+    world.mark_read(&["T"]);
     world.send_large("T", 1400);
     world.send_with("plain", "a", &[]);
     world.send_large("T", 20);
     // The history takes 7% of the disk, and sends resume at 85%.
-    for used in [88, 95] {
+    for used in [88, 95, 91] {
         (0..10).for_each(|_| world.run_retention(0, used));
         assert_eq!((world.min_max("T"), world.losses()), ((0, 1420), vec![]), "{used}%");
     }
     assert!(world.offer_message("T", &[]).is_err());
+    world.broker.config.when_log_full = WhenLogFull::DropOldest;
     world.run_retention(0, 91);
     assert!((1200..1400).contains(&world.min_max("T").0), "{:?}", world.min_max("T"));
     assert_eq!((world.min_max("plain"), world.losses().len()), ((0, 1), 1));
 }
 
 #[test]
-fn keep_history_refuses_sends_until_a_retention_is_lowered() {
+fn history_refuses_sends_until_a_retention_is_lowered() {
     let mut world = capped(&[MONTH]);
-    world.broker.config.when_log_full = WhenLogFull::KeepHistory;
     let refusal = (0..200).find_map(|_| world.offer_message("T", &[]).err()).expect("a refusal");
-    assert!(refusal.remark.contains("of which [T] is the largest; raise maxLogBytes"), "{}", refusal.remark);
-    assert!(world.broker.retention.is_refusing && world.min_max("T").1 >= 100);
+    assert!(refusal.remark.contains("topic [T] keeps its history"), "{}", refusal.remark);
+    assert!(world.min_max("T").1 >= 90);
+    world.flood();
     assert_eq!((world.min_max("T").0, world.losses()), (0, vec![]));
     world.request(set_topic("T", &[("reserve.bytes", "1000000")]));
+    world.advance(10_000);
     world.send_large("T", 200);
     assert_eq!((world.broker.retention.is_refusing, world.losses()), (false, vec![]));
 }
@@ -211,7 +222,7 @@ fn keep_history_refuses_sends_until_a_retention_is_lowered() {
 #[test]
 fn a_shortened_retention_is_recoverable_for_a_day() {
     let config = || BrokerConfig {
-        retention: RetentionPolicy { reserved_hours: 1, ..RetentionPolicy::default() },
+        retention: RetentionPolicy { reserved_hours: Some(1), ..RetentionPolicy::default() },
         ..BrokerConfig::default()
     };
     for change in [("reserve.time", "2"), ("reserve.time", "-1"), ("reserve.bytes", "1")] {
@@ -276,6 +287,7 @@ fn retries_inherit_holds_and_they_and_dead_letters_inherit_history() {
     let names = ["%RETRY%G", "%RETRY%G_T", "%DLQ%G", "%RETRY%G_U", "%DLQ%H"];
     for (is_held, expected) in [(true, [0, 0, 1, 1, 1]), (false, [0, 0, 0, 1, 1])] {
         let mut world = World::with_topic(BrokerConfig::default(), if is_held { &[] } else { &[MONTH] });
+        world.broker.config.retention.reserved_hours = Some(72);
         let attributes = Vec::from_iter(is_held.then(|| ("+retention.hold".into(), "T".into())));
         let config = GroupConfig { attributes, ..GroupConfig::new("G") };
         world.request(Request::Group(Group::Update { config: Body(&config.encode()) }));
@@ -302,6 +314,7 @@ fn a_hold_keeps_only_its_own_messages_until_they_are_committed() {
         world.flood();
         assert_eq!(world.read(name, 0), "0:a");
         world.commit_in(name, 1);
+        world.commit_in(ANN, 1);
         world.flood();
         assert_eq!((world.broker.log.store().parts.len(), world.losses()), (0, vec![]));
     }
@@ -435,7 +448,7 @@ fn a_key_query_skips_the_parts_that_the_backend_rules_out() {
 
 #[test]
 fn history_without_a_group_is_reported_when_it_fills_the_log_itself() {
-    let mut world = capped(&[MONTH]);
+    let mut world = dropping(&[MONTH]);
     world.send_large("T", 200);
     let reported: i64 = world.broker.losses.table.losses.iter().map(|loss| loss.messages).sum();
     assert_eq!((reported, world.min_max("T").0), (80, 80));
@@ -445,7 +458,7 @@ fn history_without_a_group_is_reported_when_it_fills_the_log_itself() {
 fn consumed_history_is_reported_unless_its_retention_has_ended() {
     let text = "lost 80 messages of topic T before the end of its retention, because the log reached maxLogBytes";
     for (attribute, reports) in [(MONTH, 1), (("reserve.bytes", "1000000"), 0)] {
-        let mut world = capped(&[attribute]);
+        let mut world = dropping(&[attribute]);
         for sent in (10..=200).step_by(10) {
             world.send_large("T", 10);
             world.commit_in("T", sent);

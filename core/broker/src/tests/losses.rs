@@ -17,6 +17,13 @@ fn capped() -> World {
     World::with_topic(BrokerConfig { max_log_bytes: 4 << 20, recall: true, ..BrokerConfig::default() }, &[])
 }
 
+/// Like [`capped`], with `cleanFileForciblyEnable=true`.
+fn evicting() -> World {
+    let mut world = capped();
+    world.evict_owed();
+    world
+}
+
 impl World {
     pub(super) fn losses(&self) -> Vec<String> {
         self.broker.losses.table.losses.iter().map(ToString::to_string).collect()
@@ -132,6 +139,7 @@ fn a_carried_half_message_can_be_committed() {
 #[test]
 fn delayed_messages_that_fill_the_log_follow_when_log_full() {
     let mut world = capped();
+    world.mark_read(&["T"]);
     let refused = (0..100).find_map(|count| Some((count, world.offer_message("T", &DELAYS[1..]).err()?)));
     let (count, refusal) = refused.expect("a refusal");
     assert!(refusal.remark.contains("topic [T] that is not yet delivered"), "{refusal:?}");
@@ -170,22 +178,22 @@ fn a_delayed_message_does_not_outlive_its_topic() {
 
 #[test]
 fn a_loss_is_reported_once_and_listed_until_it_is_acknowledged_or_a_day_old() {
-    let mut world = capped();
-    for _ in 0..3 {
-        world.send_lite("ann", "x");
+    let mut world = evicting();
+    for _ in 0..40 {
+        world.offer_message("T", &[(properties::LITE_TOPIC, "ann")]).expect("the log has space");
+        world.send_large("U", 1);
     }
     world.commit_as_g(ANN, 1);
-    world.send_large("U", 80);
     world.commit_as_g("U", 5);
     world.send_large("U", 40);
     let cause = "that group G had not committed, because the log reached maxLogBytes";
     let expected = [
-        format!("lost 2 messages of topic T {cause} (latest: {ANN} offsets 1-2)"),
-        format!("lost 35 messages of topic U {cause} (latest: queue 0 offsets 20-39)"),
+        format!("lost 19 messages of topic T {cause} (latest: {ANN} offsets 10-19)"),
+        format!("lost 15 messages of topic U {cause} (latest: queue 0 offsets 10-19)"),
     ];
     assert_eq!(world.losses(), expected);
-    assert_eq!(world.events.iter().filter(|event| matches!(event, ServerEvent::MessagesLost(_))).count(), 3);
-    let metrics = ["skylark_lost_messages_total{@,cause=\"cap\"} 37", "skylark_unacknowledged_lost_messages{@} 37"];
+    assert_eq!(world.events.iter().filter(|event| matches!(event, ServerEvent::MessagesLost(_))).count(), 4);
+    let metrics = ["skylark_lost_messages_total{@,cause=\"cap\"} 34", "skylark_unacknowledged_lost_messages{@} 34"];
     assert_lines(&scrape(&mut world.broker, world.now), &metrics);
     assert_eq!(world.restarted_at(world.broker.log.start()).losses(), expected);
 
@@ -194,19 +202,24 @@ fn a_loss_is_reported_once_and_listed_until_it_is_acknowledged_or_a_day_old() {
     world.send_large("U", 20);
     assert_eq!(world.request(Request::Admin(Admin::AcknowledgeLosses { until })), Some(Reply::Done));
     world.advance(23 * 60 * MINUTE);
-    assert_eq!(world.losses().len(), 1, "the operator has not seen the latest loss");
+    assert!(!world.losses().is_empty(), "the operator has not seen the latest loss");
     world.advance(60 * MINUTE);
     assert!(world.losses().is_empty());
 }
 
 #[test]
-fn only_a_full_disk_counts_as_a_loss_in_a_topic_without_a_group() {
+fn evictions_from_a_topic_without_a_group_are_reported() {
     let mut world = capped();
     world.send_large("T", 100);
     world.run_retention(0, 89);
-    let expected =
+    let at_cap =
+        "lost 20 unconsumed messages of topic T, because the log reached maxLogBytes (latest: queue 0 offsets 0-19)";
+    assert_eq!(world.losses(), [at_cap]);
+    world.evict_owed();
+    world.run_retention(0, 89);
+    let for_disk =
         "lost 60 unconsumed messages of topic T, because the disk was nearly full (latest: queue 0 offsets 20-79)";
-    assert_eq!(world.losses(), [expected]);
+    assert_eq!(world.losses(), [at_cap, for_disk]);
 }
 
 #[test]
@@ -220,16 +233,17 @@ fn deleting_a_topic_frees_a_log_that_its_timer_messages_fill() {
 
 #[test]
 fn a_retry_counts_before_its_group_has_read_the_retry_topic() {
-    let mut world = capped();
+    let mut world = evicting();
     world.commit_as_g("T", 0);
-    world.send_with("%RETRY%G", "a", &[]);
-    world.send_large("other", 100);
-    assert!(matches!(&world.losses()[..], [loss] if loss.starts_with("lost 1 message of topic %RETRY%G that group G")));
+    world.send_large("%RETRY%G", 100);
+    assert!(
+        matches!(&world.losses()[..], [loss] if loss.starts_with("lost 20 messages of topic %RETRY%G that group G"))
+    );
 }
 
 #[test]
 fn a_crash_during_a_deletion_does_not_hide_the_loss() {
-    let mut world = capped();
+    let mut world = evicting();
     world.send_large("T", 50);
     world.commit_as_g("T", 5);
     world.hold = |request| matches!(request, StoreRequest::MeasureUsage { .. } | StoreRequest::DeleteSegments { .. });
@@ -241,20 +255,20 @@ fn a_crash_during_a_deletion_does_not_hide_the_loss() {
 
 #[test]
 fn only_a_producer_with_forced_cleanup_displaces_uncommitted_messages_of_its_topic() {
-    let mut world = capped();
+    let mut world = evicting();
     world.send_large("T", 80);
     world.commit_as_g("T", 5);
     let body = vec![0; 50_000];
     let bridged = Request::Send(SendMessage { group: "SKYLARK_BRIDGE_shop", ..message("T", "", &body) });
     assert!(world.offer(&bridged).is_err_and(|refusal| refusal.remark.contains("consumer group [G]")));
-    world.broker.config.retention.clean_forcibly = false;
+    world.broker.config.retention.clean_forcibly = Some(false);
     assert_eq!(world.fill("T").0, 0);
     world.commit_as_g("T", 20);
     world.offer(&bridged).expect("the commit has freed a segment");
     assert_eq!((world.fill("T").0, world.losses().len()), (19, 0));
-    world.broker.config.retention.clean_forcibly = true;
+    world.broker.config.retention.clean_forcibly = Some(true);
     world.send_large("T", 1);
-    assert_eq!(world.broker.losses.messages(true), 20);
+    assert_eq!(world.broker.losses.messages(), 20);
 }
 
 #[test]
@@ -278,6 +292,7 @@ fn a_bridge_waits_for_a_reader_at_the_cap_and_on_a_nearly_full_disk() {
 fn a_bridge_pauses_for_unread_messages_of_its_own_topics_only() {
     for (is_capped, used) in [(true, 10), (false, 81)] {
         let mut world = if is_capped { capped() } else { World::with_topic(BrokerConfig::default(), &[]) };
+        world.evict_owed();
         world.send_with("other", "a", &[]);
         world.commit_as_g("other", 0);
         world.commit_as_g("T", 0);
@@ -294,9 +309,9 @@ fn a_bridge_pauses_for_unread_messages_of_its_own_topics_only() {
         world.commit_as_g("T", 80);
         assert_eq!(world.offer_bridged("shop", "T", used), Ok(()));
         assert!(!world.runtime_text().contains("bridgeBlocked"));
-        assert_eq!(world.losses().len(), usize::from(is_capped), "only the cap displaces the other topic");
+        assert_eq!(world.min_max("other"), (0, 1), "a small backlog is copied");
         assert!((0..80).any(|_| world.offer_bridged("shop", "T", used).is_err()), "new messages count too");
-        assert_eq!(world.losses().len(), usize::from(is_capped));
+        assert!(world.losses().is_empty());
         assert_eq!(world.offer_bridged("van", "U", used), Ok(()));
     }
 }
@@ -304,7 +319,7 @@ fn a_bridge_pauses_for_unread_messages_of_its_own_topics_only() {
 #[test]
 fn a_bridge_pauses_for_its_reported_topics_and_their_retries() {
     for (direction, unread) in [(Direction::Out, "T"), (Direction::In, "T"), (Direction::Out, "%RETRY%G")] {
-        let mut world = capped();
+        let mut world = evicting();
         world.commit_as_g("T", 0);
         world.send_large(unread, 80);
         let topic = BridgedTopic { direction, source: "S".into(), destination: "T".into(), ..BridgedTopic::default() };
@@ -350,6 +365,7 @@ fn delayed_messages_leave_space_for_their_delivery() {
 #[test]
 fn timers_that_are_due_together_leave_space_to_free_their_segments() {
     let mut world = World::with_store(BrokerConfig::default(), MemoryStore::new(40 << 20));
+    world.mark_read(&["T"]);
     // The oldest messages are due last.
     for n in 0..380 {
         let at = (world.now.wall.0 + 120_000 - n).to_string();

@@ -23,6 +23,7 @@ mod locks;
 mod losses;
 mod memberships;
 mod metrics;
+mod owed;
 mod pop;
 mod queries;
 mod reserve_time;

@@ -150,7 +150,8 @@ fn raising_the_reserve_time_serves_retained_messages_again() {
     let mut world = with_old_messages();
     world.advance(MINUTE);
     assert_eq!(world.min_max("T"), (2, 3));
-    for (hours, expected) in [("2", "0:a 1:b 2:c"), ("1", "gap 2"), ("-1", "0:a 1:b 2:c")] {
+    // A group has yet to commit offset 1, which stays while the shortened retention can be undone.
+    for (hours, expected) in [("2", "0:a 1:b 2:c"), ("1", "gap 1"), ("-1", "0:a 1:b 2:c")] {
         world.request(set_topic("T", &[("reserve.time", hours)]));
         assert_eq!(world.read("T", 0), expected, "{hours}");
     }

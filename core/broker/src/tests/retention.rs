@@ -41,6 +41,7 @@ impl World {
             ..BrokerConfig::default()
         });
         world.hold = |request| matches!(request, StoreRequest::MeasureUsage { .. });
+        world.mark_read(&["T", "Early"]);
         let mut in_first = 0;
         for n in 0..70_u8 {
             let sent = world.send_ok("T", "a", &vec![n; 50_000]);
@@ -129,6 +130,7 @@ fn emptied_queue_keeps_its_next_offset() {
         ..BrokerConfig::default()
     });
     world.hold = |request| matches!(request, StoreRequest::MeasureUsage { .. });
+    world.mark_read(&["T", "Early"]);
     for _ in 0..3 {
         world.send_ok("Early", "a", b"x");
     }
@@ -160,7 +162,7 @@ fn emptied_queue_keeps_its_next_offset() {
 fn disk_above_warning_level_refuses_sends_until_space_is_freed() {
     // This test covers guarantee STO-1.
     let (mut world, _) = World::with_segments();
-    world.broker.config.retention.clean_forcibly = false;
+    world.broker.config.retention.clean_forcibly = Some(false);
     world.advance(60_000);
     world.complete_measurement(1, 91);
     assert_eq!(world.take_deletions(), []);
@@ -186,6 +188,7 @@ fn disk_above_warning_level_refuses_sends_until_space_is_freed() {
 fn full_memory_store_deletes_oldest_segments_instead_of_refusing() {
     // This test covers guarantees DUR-8 and STO-1.
     let mut world = World::with_store(BrokerConfig::default(), MemoryStore::new(16 * MIB));
+    world.mark_read(&["T"]);
     for n in 0..2_000_u64 {
         assert_eq!(world.send_ok("T", "a", &vec![7; 50_000]).queue_offset, n);
     }
@@ -274,7 +277,7 @@ fn segments_are_deleted_only_after_checkpoint_covers_them() {
 #[test]
 fn metrics_report_disk_usage_and_rejected_sends() {
     let (mut world, _) = World::with_segments();
-    world.broker.config.retention.clean_forcibly = false;
+    world.broker.config.retention.clean_forcibly = Some(false);
     for (used, is_full) in [(50, 0), (95, 1), (60, 0)] {
         world.advance(if used == 50 { 60_000 } else { 10_000 });
         world.complete_measurement(0, used);

@@ -27,6 +27,7 @@ impl World {
 fn thirty_thousand_visitors_leave_no_groups_offsets_or_metrics() {
     let mut world = World::plain();
     world.send_lite("ann", "a");
+    world.read("T", 0);
     let visit = |world: &mut World, n: u64| {
         let (own_group, own_queue) = (format!("visitor{n}"), format!("%LMQ%$T${n}"));
         let committing = PullMessage { sys_flag: pull_flag::SUBSCRIPTION | pull_flag::COMMIT, ..read(ANN, 0) };

@@ -39,7 +39,7 @@ impl<S: Store> Broker<S> {
         let (key, offsets) = (self.log.topic(topic), &self.tables.offsets);
         let mut groups: OrdSet<&str> =
             offsets.groups_of_topic(topic).filter(|group| offsets.queue_offsets(group, topic).is_some()).collect();
-        groups.extend(self.active_holds().map(|hold| &*hold.group).filter(|group| self.has_hold(group, topic)));
+        groups.extend(self.holders(topic));
         for group in groups.into_iter().filter(|it| !is_system_group(it)).map(String::from).collect::<Vec<_>>() {
             for id in ids {
                 self.tables.offsets.commit(&group, topic, *id, self.log.queues().next_offset(key, *id) as i64);

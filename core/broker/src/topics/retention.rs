@@ -29,18 +29,14 @@ impl<S: Store> Broker<S> {
         self.replication.committed_tables().unwrap_or(&self.tables)
     }
 
-    pub(crate) fn reserved_ms(&self) -> i64 {
-        i64::from(self.config.retention.reserved_hours) * 3_600_000
-    }
-
     /// Returns the default age limit in ms. The segments of a JavaScript broker do not expire.
     pub(crate) fn default_retention_ms(&self) -> i64 {
-        if self.config.retention.expires { self.reserved_ms() } else { i64::MAX }
+        if self.config.retention.expires { self.config.retention.reserved_ms() } else { i64::MAX }
     }
 
     /// Returns whether a retention asks to keep messages for longer than the log does.
     pub(crate) fn is_history(&self, retention: Retention) -> bool {
-        retention.is_history(self.reserved_ms())
+        retention.is_history(self.config.retention.reserved_ms())
     }
 
     /// Returns the retentions of a topic. A retry or dead-letter topic without one inherits the longer ones of its sources.

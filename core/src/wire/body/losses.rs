@@ -40,8 +40,6 @@ objects! {
         ranges: String = "ranges",
         /// Empty if it is unknown.
         topic: String = "topic",
-        /// Set while the group has not read the topic for so long that the loss needs no attention.
-        is_unused: Option<bool> = "unused",
     }
 }
 
@@ -83,13 +81,12 @@ impl Loss {
     pub fn explain(&self) -> (&str, &'static str) {
         match LossCause::parse(&self.cause) {
             Some(LossCause::Age) => {
-                ("the retention time ended", "run the group's consumers, delete the group, or raise fileReservedTime")
+                ("fileReservedTime ended", "consume sooner, or set fileReservedTime=default to keep unread messages")
             }
             Some(LossCause::Disk) => ("the disk was nearly full", "free disk space"),
-            Some(LossCause::Cap) if self.is_history.is_some() => (
-                "the log reached maxLogBytes",
-                "raise maxLogBytes, or set whenLogFull=keepHistory to refuse sends instead",
-            ),
+            Some(LossCause::Cap) if self.is_history.is_some() => {
+                ("the log reached maxLogBytes", "raise maxLogBytes, or set whenLogFull=refuse to refuse sends instead")
+            }
             Some(LossCause::Cap) => ("the log reached maxLogBytes", "consume sooner, or raise maxLogBytes"),
             Some(LossCause::Expiry) => ("they expired", "consume sooner, or raise the topic's retention or expiration"),
             Some(LossCause::Promotion) if self.messages == 0 => (

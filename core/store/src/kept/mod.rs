@@ -4,7 +4,7 @@
 //! ConsumeQueues, the light index and the key index cover only the log. Memory holds the runs of each queue, and a
 //! bounded cache. A storage backend only writes, reads and deletes parts.
 //!
-//! Invariant: the parts of a topic have all its records from the first part up to the start of the log. They may overlap
+//! Invariant: the parts have all records of a queue from its first kept one up to the start of the log. They may overlap
 //! each other and the log, after a crash or a change of leader.
 
 pub mod part;

@@ -332,10 +332,7 @@ mod tests {
             ("SKYLARK_LOG".into(), "info".into()),
         ];
         let Resolved { config, origins, warnings, .. } = settings.resolve(environment).expect("valid settings");
-        assert_eq!(
-            (config.name.as_str(), config.retention.reserved_hours, config.flush),
-            ("flagged", 24, FlushMode::Async)
-        );
+        assert_eq!((config.name.as_str(), config.retention.hours(), config.flush), ("flagged", 24, FlushMode::Async));
         let origin = |key| &origins[BrokerSchema::SETTINGS.iter().position(|setting| setting.key == key).expect(key)];
         assert_eq!(*origin("brokerName"), Origin::Flag("--name".into()));
         assert_eq!(*origin("fileReservedTime"), Origin::Environment("SKYLARK_FILE_RESERVED_TIME".into()));

@@ -215,7 +215,7 @@ impl Harness {
             let warning = store.backend.table(table, |bytes| tables.read(table, bytes).is_ok()).expect("readable");
             assert_eq!(warning, None);
         }
-        let retention = RetentionPolicy { clean_forcibly, ..RetentionPolicy::default() };
+        let retention = RetentionPolicy { clean_forcibly: Some(clean_forcibly), ..RetentionPolicy::default() };
         let config = BrokerConfig { retention, ..BrokerConfig::default() };
         let OpenedStore { log, backend, recovered } = store;
         let handles =

@@ -13,7 +13,7 @@ const SEGMENT: u64 = 256 << 20;
 
 fn close_each_minute(config: &mut BrokerConfig) {
     config.segment_size = Some(SEGMENT);
-    (config.retention.reserved_hours, config.retention.min_open_ms) = (0, 60_000);
+    (config.retention.reserved_hours, config.retention.min_open_ms) = (Some(0), 60_000);
     config.max_gap = 1 << 20;
 }
 

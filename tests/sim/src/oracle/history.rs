@@ -1,8 +1,8 @@
-//! A topic keeps its messages for its retention. It loses them earlier only to a full disk, and with a report (DUR-13).
+//! A topic keeps its messages for its retention (DUR-13), and its owed messages unless a setting deletes them (DUR-8).
 //!
 //! The retentions come from the operator's acknowledged requests. Every age limit outlasts a simulation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skylark_core::retention::RetentionPolicy;
 use skylark_core::topic_attributes::Retention;
@@ -26,6 +26,9 @@ pub(super) struct History {
     pub deleted_end: u64,
     /// Whether a disk has been too full to accept sends.
     was_short: bool,
+    /// Whether the operator has set `fileReservedTime`, and the topics that have had a size limit.
+    has_explicit_expiry: bool,
+    limited: BTreeSet<String>,
     /// The number of messages of each topic's history that were reported as lost. It is `u64::MAX` after "at least".
     reported: BTreeMap<String, u64>,
 }
@@ -35,6 +38,7 @@ impl Oracle {
     pub fn on_retention_request(&mut self, broker: usize, topic: &str, retention: Retention) -> i32 {
         let history = &mut self.broker(broker).history;
         history.request_count += 1;
+        history.limited.extend(retention.bytes.map(|_| topic.into()));
         history.topics.retain(|name, (old, _)| name != topic || *old == retention);
         history.requests.retain(|_, (name, old)| name != topic || *old == retention);
         history.requests.insert(FIRST_RETENTION_REQUEST + history.request_count, (topic.into(), retention));
@@ -79,10 +83,30 @@ impl Oracle {
         } else {
             count.saturating_add(loss.messages as u64)
         };
-        if history.was_short || is_promotion {
+        if is_promotion {
             return Ok(());
         }
-        Err(("DUR-13", format!("broker {broker} {loss}, although its disk had space for sends")))
+        Err(("DUR-13", format!("broker {broker} {loss}, although no setting asks for that")))
+    }
+
+    pub fn on_explicit_expiry(&mut self, broker: usize) {
+        self.broker(broker).history.has_explicit_expiry = true;
+    }
+
+    /// Returns whether a setting lets `broker` delete owed messages of `topic`.
+    pub(super) fn may_delete_owed(&self, broker: usize, topic: &str) -> bool {
+        self.brokers.get(&broker).is_some_and(|it| it.history.has_explicit_expiry || it.history.limited.contains(topic))
+    }
+
+    /// Checks that retention has deleted owed messages only because of a setting.
+    pub fn check_loss_was_asked_for(&self, broker: usize, loss: &Loss) -> CheckResult {
+        let is_retention =
+            matches!(LossCause::parse(&loss.cause), Some(LossCause::Age | LossCause::Disk | LossCause::Cap));
+        if !is_retention || self.may_delete_owed(broker, &loss.topic) {
+            Ok(())
+        } else {
+            Err(("DUR-8", format!("broker {broker} {loss}, although no setting asks for that")))
+        }
     }
 
     /// Returns whether retention is no excuse for a missing message of `topic` at `position`.

@@ -26,7 +26,7 @@ enum Fate {
     Truncated,
     Corrupt,
     /// Retention deleted it before the broker had an offset of the group in its topic, which is not the group's own
-    /// retry topic.
+    /// retry topic. The topic has had another group, or a setting deletes owed messages.
     Unsubscribed,
     Reported,
 }
@@ -256,7 +256,12 @@ impl Oracle {
                     groups if groups.contains(group) => &[group],
                     // A deletion for disk usage reports a topic without offsets under no group.
                     _ if copy.topic.strip_prefix("%RETRY%") == Some(group) => &[group, ""],
-                    _ => return Some(Fate::Unsubscribed),
+                    groups => {
+                        let has_deletions = self.brokers.get(&copy.broker).is_some_and(|it| !it.deletions.is_empty());
+                        let was_read = !groups.is_empty() || has_deletions;
+                        let is_released = was_read || self.may_delete_owed(copy.broker, &copy.topic);
+                        return is_released.then_some(Fate::Unsubscribed);
+                    }
                 };
                 owners.iter().find_map(|owner| {
                     let key = (copy.broker, copy.topic.clone(), (*owner).to_owned());

@@ -37,6 +37,8 @@ pub(super) struct Light {
     /// The requests that await a response, by id.
     pending: BTreeMap<i32, Pending>,
     is_auditing: bool,
+    /// The times at which all clocks advanced by days.
+    day_jumps: Vec<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -170,14 +172,21 @@ impl Queue {
     }
 
     /// Returns whether the queue may have been idle for its expiration time after it got the message at `position`.
-    fn may_have_expired(&self, time: u64, position: u64, clock_error_us: u64) -> bool {
+    fn may_have_expired(&self, time: u64, position: u64, clock_error_us: u64, day_jumps: &[u64]) -> bool {
         let since = self.entries.range(position..).map(|(_, entry)| entry.sent_at);
         let until = self.entries.range(position + 1..).map(|(_, entry)| entry.known_at).chain([time]);
-        since.zip(until).any(|(since, until)| until + clock_error_us >= since + EXPIRATION_MINUTES * 60_000_000)
+        since.zip(until).any(|(since, until)| {
+            until + clock_error_us >= since + EXPIRATION_MINUTES * 60_000_000
+                || day_jumps.iter().any(|at| (since..=until).contains(at))
+        })
     }
 }
 
 impl Oracle {
+    pub fn on_days_passed(&mut self, time: u64) {
+        self.light.day_jumps.push(time);
+    }
+
     /// Records a request of the light client that a replica of `broker` is about to handle. The request is retried if
     /// the replica applies backpressure.
     pub fn on_light_request(&mut self, time: u64, broker: usize, id: i32, request: &Request<'_>) {
@@ -348,7 +357,9 @@ impl Oracle {
         let sent_at = queue.entries.get(&position)?.sent_at;
         if parent == Some(DELETED) && model.deletion_received_at >= Some(sent_at) {
             Some(Cause::Deletion)
-        } else if parent == Some(EXPIRING) && queue.may_have_expired(time, position, model.clock_error_us) {
+        } else if parent == Some(EXPIRING)
+            && queue.may_have_expired(time, position, model.clock_error_us, &self.light.day_jumps)
+        {
             Some(Cause::Expiry)
         } else if self.brokers.get(&broker).is_some_and(|broker| is_near_corruption(&broker.corrupted, position)) {
             Some(Cause::Corruption)

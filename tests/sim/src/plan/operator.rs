@@ -79,8 +79,8 @@ impl Plan {
                     self.push(at, StepKind::Full, node as u64, later - at, r.below(2) * 1_500);
                 }
                 _ => {
-                    self.push(at, StepKind::Retention, broker, 0, 0);
-                    self.push(later, StepKind::Retention, broker, 72, 0);
+                    self.expire_segments(at, broker);
+                    self.end_expiry(later, broker);
                 }
             }
         }
@@ -102,7 +102,7 @@ impl Plan {
                 let at = self.random_time(r);
                 self.push(at - 3_000, StepKind::SetRetentions, broker, rotation, 0);
                 self.push(at - r.below(3_000), StepKind::Send, 0, r.between(50, 200), r.below(cluster.topics) * 16);
-                self.push(at, StepKind::Retention, broker, 0, 0);
+                self.expire_segments(at, broker);
                 let node = node::member(&cluster, broker as usize, r.below(cluster.extra_replicas() + 1)) as u64;
                 match r.below(8) {
                     0..3 => self.push(
@@ -124,12 +124,31 @@ impl Plan {
                     _ => {}
                 }
                 if r.once_in(2) {
-                    self.push(at + r.between(100, 25_000), StepKind::Retention, broker, 72, 0);
+                    self.end_expiry(at + r.between(100, 25_000), broker);
                 }
             }
         }
         self.steps.sort_by_key(|step| step.at);
         self
+    }
+
+    /// Makes a broker's segments expire: in most plans as days pass, and in the others by an explicit `fileReservedTime`.
+    fn expire_segments(&mut self, at: u64, broker: u64) {
+        if self.sets_reserved_time() {
+            self.push(at, StepKind::Retention, broker, 0, 0);
+        } else {
+            self.push(at, StepKind::Days, broker, 4, 0);
+        }
+    }
+
+    fn end_expiry(&mut self, at: u64, broker: u64) {
+        if self.sets_reserved_time() {
+            self.push(at, StepKind::Retention, broker, 72, 0);
+        }
+    }
+
+    fn sets_reserved_time(&self) -> bool {
+        Random::salted(self.seed, "reserved time", 0).once_in(4)
     }
 
     /// Sends timer, delayed, transactional and plain messages shortly before `at`, while a consumer is down or paused.

@@ -99,6 +99,7 @@ impl World {
         if let Some(description) = self.missing_light_message() {
             self.record_violation("DEL-1", description);
         }
+        self.verify_erasure();
     }
 
     fn check_resource_use(&mut self) {

@@ -364,6 +364,10 @@ impl World {
                     // This report names no messages, so it excuses no loss.
                 } else if loss.cause != LossCause::Store.name() {
                     self.oracle.on_loss_reported(broker, node, loss);
+                    if !self.has_edges() {
+                        let result = self.oracle.check_loss_was_asked_for(broker, loss);
+                        self.record_check(result);
+                    }
                 } else if self.plan.cluster.members > 1 && !self.is_edge_broker(node) {
                     self.record_violation("CAT-6", format!("node {node} of an intact Raft group {loss}"));
                 } else {

@@ -68,15 +68,20 @@ impl World {
                 }
             }
             (StepKind::Retention, Some(_)) => {
+                self.oracle.on_explicit_expiry(broker);
                 let text = format!("fileReservedTime={b}");
                 self.operate(master, 0, Request::Admin(Admin::UpdateConfig { properties: Body(text.as_bytes()) }));
                 self.operate(master, 0, Request::DeleteExpired);
+            }
+            (StepKind::Days, _) => {
+                self.pass_days(b);
+                self.delete_expired(broker);
             }
             (StepKind::SetRetentions, Some(_)) => {
                 let retentions = [
                     ("reserve.time", node::FOREVER),
                     ("reserve.bytes", "100000"),
-                    ("reserve.time", "720"),
+                    ("reserve.time", "72000"),
                     ("reserve.time", "-1"),
                 ];
                 let topics = (0..cluster.topics)

@@ -46,7 +46,7 @@ fn store_on_full_disk_serves_messages_and_persists_queues_later() {
     let (backend, recovered) = (store.backend, store.recovered);
     let now = |ms: u64| Now { mono: Instant(ms * 1000), wall: Unix(TIME + ms as i64) };
     // Prevent retention from deleting messages.
-    let retention = RetentionPolicy { clean_forcibly: false, ..RetentionPolicy::default() };
+    let retention = RetentionPolicy { clean_forcibly: Some(false), ..RetentionPolicy::default() };
     let config = BrokerConfig { retention, ..BrokerConfig::default() };
     let mut broker = Broker::new(config, store.log, recovered, SavedTables::default(), 1, now(0));
     let mut checkpoints = 0;

@@ -21,7 +21,7 @@ import { s } from "./strings.ts";
 
 type Entry = readonly [name: string, value: string];
 
-/** Lowering one of these settings deletes messages. */
+/** Lowering one of these settings, or setting it for the first time, deletes messages. */
 const RETENTION_SETTINGS = ["fileReservedTime", "diskMaxUsedSpaceRatio", "diskSpaceCleanForciblyRatio"];
 
 export function Settings(props: { readonly set: ReplicaSet; readonly node: BrokerNode }): JSX.Element {
@@ -127,7 +127,9 @@ function EditSetting(props: {
     props.oldestAt !== null && props.oldestAt > 0 && s().oldest(f().span(Math.max(0, monitor.now() - props.oldestAt)));
   const [key, before] = props.entry;
   const [value, setValue] = createSignal(before);
-  const deletesMessages = (): boolean => RETENTION_SETTINGS.includes(key) && Number(value()) < Number(before);
+  const deletesMessages = (): boolean =>
+    (RETENTION_SETTINGS.includes(key) && (before === "default" || Number(value()) < Number(before))) ||
+    (key === "cleanFileForciblyEnable" && value() === "true");
   const save = async (): Promise<void> => {
     await (await session.commands()).run("updateBrokerConfig", { brokerAddr: props.address, key, value: value() });
     toast(s().saved(key));

@@ -113,7 +113,7 @@ impl LightOffsets {
         self.groups.keys().map(|group| &**group)
     }
 
-    pub(super) fn groups_of_parent(&self, parent: &str) -> impl Iterator<Item = &str> {
+    pub fn groups_of_parent(&self, parent: &str) -> impl Iterator<Item = &str> {
         self.groups_by_parent.get(parent).into_iter().flatten().map(|group| &**group)
     }
 

@@ -219,6 +219,11 @@ impl ConsumerOffsets {
             .chain(self.light.groups().filter(|group| !self.table.contains_key(*group)))
     }
 
+    /// Returns the consumer groups that have offsets in the ordinary queues of a topic.
+    pub fn groups_of_queues(&self, topic: &str) -> impl Iterator<Item = &str> {
+        self.groups_by_topic.get(topic).into_iter().flatten().map(String::as_str)
+    }
+
     /// Returns the consumer groups that have offsets in a topic or in its lite topics.
     pub fn groups_of_topic(&self, topic: &str) -> impl Iterator<Item = &str> {
         let ordinary = self.groups_by_topic.get(topic);
@@ -282,6 +287,7 @@ impl ConsumerOffsets {
 
     /// Removes all state of a consumer group.
     pub fn remove_group(&mut self, group: &str) {
+        self.record_former_reader(group, None);
         if self.light.remove_group(group) {
             (self.dirty, self.touched) = (true, None);
         }
@@ -290,6 +296,7 @@ impl ConsumerOffsets {
 
     /// Removes a consumer group's state in the ordinary queues of one topic.
     pub fn remove_subscription(&mut self, group: &str, topic: &str) {
+        self.record_former_reader(group, Some(topic));
         self.remove_offsets(group, Some(topic));
     }
 

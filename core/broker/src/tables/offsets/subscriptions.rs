@@ -1,5 +1,7 @@
 //! Remembers when, from where and with which filter each group has read each topic. Diagnoses depend on this, and so
 //! does `clients::readers` after a restart.
+//!
+//! A row of [`READER_GROUP`] states that its topic has had a reader whose offsets the broker does not store.
 
 use super::ConsumerOffsets;
 use crate::clients::filter::FilterText;
@@ -8,6 +10,7 @@ use skylark_core::ordered::OrdMap;
 use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::activity::SavedSubscription;
+use skylark_core::wire::names::{READER_GROUP, is_system_group};
 
 const MAX_SUBSCRIPTIONS: usize = 20_000;
 /// The number of a topic's queues for which a subscription has offsets.
@@ -38,7 +41,7 @@ impl Subscriptions {
     /// Removes the subscriptions of one group or of all, to one topic or to all.
     pub(super) fn remove(&mut self, group: Option<&str>, topic: Option<&str>) {
         self.table.retain(|name, topics| {
-            if group.is_none_or(|group| group == name) {
+            if group.is_none_or(|group| group == name && group != READER_GROUP) {
                 self.count -= topics.len();
                 topics.retain(|name, _| topic.is_some_and(|topic| topic != name));
                 self.count += topics.len();
@@ -51,7 +54,7 @@ impl Subscriptions {
 impl ConsumerOffsets {
     pub fn put_subscription(&mut self, mut row: SavedSubscription) {
         let all = &mut self.subscriptions;
-        if all.count >= MAX_SUBSCRIPTIONS && all.get(&row.group, &row.topic).is_none() {
+        if all.count >= MAX_SUBSCRIPTIONS && row.group != READER_GROUP && all.get(&row.group, &row.topic).is_none() {
             return;
         }
         for offsets in [&mut row.starts, &mut row.filter_from] {
@@ -61,6 +64,25 @@ impl ConsumerOffsets {
         all.count +=
             usize::from(all.table.entry(row.group.clone()).or_default().insert(row.topic.clone(), row).is_none());
         self.dirty = true;
+    }
+
+    /// Returns whether a topic has had a broadcast reader, or a group whose offsets were removed.
+    pub fn has_had_reader(&self, topic: &str) -> bool {
+        self.subscriptions.get(READER_GROUP, topic).is_some()
+    }
+
+    pub fn record_reader(&mut self, topic: &str) {
+        if !self.has_had_reader(topic) {
+            self.put_subscription(self.subscription_or_new(Unix(0), READER_GROUP, topic));
+        }
+    }
+
+    /// Remembers that `group` has read its topics, or only one of them, before its offsets there are removed.
+    pub(super) fn record_former_reader(&mut self, group: &str, only: Option<&str>) {
+        let topics = self.topics(group).into_iter().filter(|topic| only.is_none_or(|only| only == *topic));
+        for topic in topics.filter(|_| !is_system_group(group)).map(String::from).collect::<Vec<_>>() {
+            self.record_reader(&topic);
+        }
     }
 
     /// Returns a copy of a subscription, or a new one that was last used at `at`.

@@ -113,6 +113,7 @@ fn the_sweep_removes_a_bounded_number_of_queues_at_a_time() {
 fn retention_leaves_a_gap_and_removes_only_emptied_dispatch_queues() {
     let mut config = with_dispatch();
     config.retention.delete_when = 0;
+    config.retention.reserved_hours = Some(72);
     let mut world = World::with_topic(config, &[]);
     world.hold = |request| matches!(request, StoreRequest::MeasureUsage { .. });
     world.send_with("T", "a", &[(LITE_TOPIC, "ann"), (MULTI_DISPATCH, "%LMQ%gone")]);

@@ -156,10 +156,11 @@ fn sorted_bodies(messages: &[Popped]) -> Vec<&str> {
 fn pop_that_expires_while_retention_deletes_its_message_is_reported() {
     // This test covers guarantee DUR-11.
     let mut world = World::with_topic(BrokerConfig { max_log_bytes: 4 << 20, ..BrokerConfig::default() }, &[]);
+    world.evict_owed();
     world.send_with("T", "a", &[]);
     world.send_with("T", "b", &[]);
-    world.send_large("other", 80);
     let popped = decode(world.request(POP.request()));
+    world.send_large("T", 80);
     world.request(popped[1].change_invisible(1000));
     world.hold = |request| matches!(request, StoreRequest::DeleteSegments { .. });
     world.broker.log.force_space(50_000);
@@ -169,16 +170,18 @@ fn pop_that_expires_while_retention_deletes_its_message_is_reported() {
     world.advance(2000);
     world.broker.handle_store_completion(world.now, deleted);
     world.drain();
-    assert_eq!(world.broker.losses.table.losses[0].messages, 2);
+    assert_eq!(world.broker.losses.table.losses[0].messages, 22);
 }
 
 #[test]
 fn messages_that_a_pop_skips_during_their_deletion_are_reported() {
     let mut world = World::with_topic(BrokerConfig { max_log_bytes: 4 << 20, ..BrokerConfig::default() }, &[]);
+    world.evict_owed();
     for body in ["in flight", "acknowledged", "skipped", "skipped"] {
         world.send_with("T", body, &[]);
     }
-    world.send_large("other", 80);
+    world.send_large("T", 20);
+    world.send_large("other", 60);
     world.send_with("T", "retained", &[]);
     let popped = decode(world.request(PopArgs { max: 2, ..POP }.request()));
     world.request(popped[1].ack());
@@ -190,7 +193,7 @@ fn messages_that_a_pop_skips_during_their_deletion_are_reported() {
     assert_eq!(sorted_bodies(&decode(world.request(POP.request()))), ["retained"]);
     world.broker.handle_store_completion(world.now, deleted);
     world.drain();
-    assert_eq!(world.broker.losses.table.losses[0].messages, 3);
+    assert_eq!(world.broker.losses.table.losses[0].messages, 23);
 }
 
 #[test]

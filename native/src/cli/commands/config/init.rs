@@ -149,8 +149,6 @@ tls.server.certPath=${{config.dir}}/server.pem
 tls.server.keyPath=${{config.dir}}/server.key
 tls.enable=true
 tls.client.trustCertPath=${{config.dir}}/ca.pem
-# If the disk fills up, refuse sends instead of shortening a topic's retention.
-whenLogFull=keepHistory
 "#
     )
 }

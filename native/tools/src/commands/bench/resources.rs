@@ -10,7 +10,7 @@ use skylark_client::{Client, Code, Credentials, ErrorKind};
 use skylark_core::ordered::OrdMap;
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::request::{Admin, Body, Group, Namesrv, Request};
-use skylark_core::wire::types::plain_config;
+use skylark_core::wire::types::{TopicConfig, plain_config};
 
 use super::Bench;
 use crate::commands::admin::transport::{Tcp, set_tls};
@@ -134,6 +134,10 @@ impl Resources {
                     "cannot create a temporary topic (to use an existing one, pass --topic): {error}"
                 )))
             })?;
+            // A killed benchmark must not leave messages that stay owed. Apache's older brokers refuse the attribute.
+            let attributes = vec![("reserve.time".into(), "1".into())];
+            let request = Request::UpdateTopic { config: TopicConfig { attributes, ..plain_config(topic, queues, 6) } };
+            join_all(self.masters.values().map(|address| self.send(address, &request))).await;
         }
         if let Some(group) = self.temporary_group() {
             // Only a broker with `autoCreateSubscriptionGroup=false` needs this request. If it fails there, the

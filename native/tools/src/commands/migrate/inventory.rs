@@ -369,7 +369,10 @@ impl Master {
     }
 
     pub(super) fn number(&self, key: &str) -> Option<u64> {
-        self.property(key).parse().ok()
+        match (key, self.property(key)) {
+            ("fileReservedTime", "default") => Some(skylark_core::retention::RetentionPolicy::default().hours().into()),
+            (_, value) => value.parse().ok(),
+        }
     }
 
     fn is_version_4(&self) -> bool {

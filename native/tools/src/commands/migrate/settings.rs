@@ -41,14 +41,17 @@ pub(super) async fn check(Migration { source, destination, .. }: &Migration, pla
         if let Some((old, new)) = tier_hours.zip(master.number("fileReservedTime")).filter(|(old, new)| new < old) {
             let old = if old == u64::MAX { "forever".into() } else { format!("for {old} hours") };
             report.warn(format!(
-                "destination broker {name} has fileReservedTime={new}, but the source's tiered storage keeps messages {old}; raise that value, or give the topics a retention of their own"
+                "destination broker {name} has fileReservedTime={new}, but the source's tiered storage keeps messages {old}; give the topics a retention of their own"
             ));
         }
         for (key, value, risk) in
             sources.flat_map(|(_, old)| differences(old, master, &used_levels)).collect::<OrdSet<_>>()
         {
+            // An explicit `fileReservedTime` would also delete unread messages.
+            let remedy =
+                if key == "fileReservedTime" { "give the topics that need it a retention" } else { "set that value" };
             let problem = format!(
-                "destination broker {name} has {key}={}, but the source has {value}; set that value",
+                "destination broker {name} has {key}={}, but the source has {value}; {remedy}",
                 master.property(key)
             );
             match risk {
