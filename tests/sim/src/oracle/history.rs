@@ -116,7 +116,7 @@ impl Oracle {
         };
         let is_covered =
             topics.get(topic).is_some_and(|(retention, from)| retention.bytes.is_none() && position >= *from);
-        is_covered && !was_short && !reported.contains_key(topic)
+        is_covered && !(*was_short && self.ledger.promoted.contains(&broker)) && !reported.contains_key(topic)
     }
 
     /// Returns whether `node` is a slave of `broker` whose own full disk has taken its copy of the record at `position`. The
@@ -124,6 +124,12 @@ impl Oracle {
     pub(super) fn has_slave_dropped(&self, broker: usize, node: usize, position: u64) -> bool {
         let slave = self.brokers.get(&node).filter(|_| !self.uses_raft && node != broker);
         slave.is_some_and(|slave| slave.history.was_short && position < slave.log_start.max(slave.pending_log_start))
+    }
+
+    /// Returns whether `node` is or was a slave of `broker` whose own disk has been full.
+    pub(super) fn was_slave_short(&self, broker: usize, node: usize) -> bool {
+        let was_slave = !self.uses_raft && (node != broker || self.ledger.promoted.contains(&broker));
+        was_slave && self.brokers.get(&node).is_some_and(|slave| slave.history.was_short)
     }
 
     /// Describes a topic that lacks more messages of its retention than its broker has reported.

@@ -365,7 +365,11 @@ impl Oracle {
             Some(Cause::Corruption)
         } else {
             let cause = if parent.is_some() { Cause::Retention } else { Cause::Emptying };
-            let is_kept = parent.is_some_and(|parent| self.must_keep(broker, parent, position));
+            let is_unread = queue.entries.range(position..).all(|(_, entry)| !entry.is_consumed);
+            let has_dropped = |node: &usize| self.was_slave_short(broker, *node);
+            let is_owed =
+                |parent| is_unread && !self.may_delete_owed(broker, parent) && !model.replicas.iter().any(has_dropped);
+            let is_kept = parent.is_some_and(|parent| self.must_keep(broker, parent, position) || is_owed(parent));
             (position < self.light_log_start(broker) && !is_kept).then_some(cause)
         }
     }

@@ -243,7 +243,7 @@ fn transaction_stays_open_while_no_producer_can_be_asked() {
     // This test covers guarantee DEL-5.
     let mut node = RestartableBroker::new();
     node.broker.config.transaction_check_max = 2;
-    node.broker.config.retention.reserved_hours = 1;
+    node.broker.config.retention.reserved_hours = Some(1);
     let findings = |node: &RestartableBroker| {
         let mut found = Vec::new();
         node.broker.describe_transactions(&mut |key, value| found.push(format!("{key}={value}")));

@@ -127,6 +127,10 @@ impl Resources {
     pub(super) async fn create(&mut self, queues: i32) -> Result<(), CommandError> {
         if let Some(topic) = self.temporary_topic() {
             let request = Request::UpdateTopic { config: plain_config(topic, queues, 6) };
+            // A killed benchmark must not leave messages that stay owed.
+            let attributes = vec![("reserve.time".into(), "1".into())];
+            let with_retention =
+                Request::UpdateTopic { config: TopicConfig { attributes, ..plain_config(topic, queues, 6) } };
             let results = join_all(self.masters.values().map(|address| self.send(address, &request))).await;
             self.is_untouched = results.iter().all(is_denied);
             results.into_iter().collect::<Result<(), _>>().map_err(|error| {
@@ -134,10 +138,8 @@ impl Resources {
                     "cannot create a temporary topic (to use an existing one, pass --topic): {error}"
                 )))
             })?;
-            // A killed benchmark must not leave messages that stay owed. Apache's older brokers refuse the attribute.
-            let attributes = vec![("reserve.time".into(), "1".into())];
-            let request = Request::UpdateTopic { config: TopicConfig { attributes, ..plain_config(topic, queues, 6) } };
-            join_all(self.masters.values().map(|address| self.send(address, &request))).await;
+            // Apache's older brokers refuse the attribute.
+            join_all(self.masters.values().map(|address| self.send(address, &with_retention))).await;
         }
         if let Some(group) = self.temporary_group() {
             // Only a broker with `autoCreateSubscriptionGroup=false` needs this request. If it fails there, the
