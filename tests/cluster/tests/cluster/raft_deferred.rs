@@ -175,6 +175,7 @@ fn only_a_majority_of_full_disks_moves_the_log_start_and_it_moves_on_every_node(
     let mut world = World::new();
     let members = start_group_with(&mut world, 3, |config| {
         (config.segment_size, config.retention.forced) = (Some(1 << 20), 30);
+        config.retention.clean_forcibly = Some(true);
     });
     let leader = elect(&mut world, &members);
     send_deferred(&mut world, leader, "TIMER_DELAY_SEC", 180, "timer");
