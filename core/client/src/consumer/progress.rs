@@ -3,6 +3,8 @@
 //! The option `from` applies only to a group without progress. A group with progress reads a queue without an offset
 //! from its first message, because that queue was added after the group started (DEL-1).
 //!
+//! A consumer with the default start needs no answer, but asks too, because the query reports an unreachable broker.
+//!
 //! Queues are added at the end, so the client asks each broker only about its first queue. Start offsets look like
 //! progress, so a member of a new group has the brokers record them for all queues at once, before it commits any.
 //!
@@ -37,7 +39,7 @@ impl Client {
             route.iter().filter(is_unanswered).filter(|queue| initial.contains(*queue)).cloned().collect();
         *in_flight = queues.len();
         if queues.is_empty() {
-            sub.progress = GroupProgress::New;
+            sub.progress = if sub.options.from == StartFrom::First { GroupProgress::None } else { GroupProgress::New };
         }
         let (name, version) = (group.name.clone(), sub.version);
         for queue in queues {

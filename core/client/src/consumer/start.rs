@@ -158,6 +158,7 @@ impl Client {
         self.start_group(now, group, &topic, commits);
         let sub = self.consumers.sub(group, &topic)?;
         let from = match sub.progress {
+            _ if sub.options.from == StartFrom::First => Some(StartFrom::First),
             GroupProgress::Unknown { .. } | GroupProgress::New | GroupProgress::Starting(_) => None,
             GroupProgress::Some => Some(StartFrom::First),
             GroupProgress::None => Some(sub.options.from),

@@ -160,7 +160,7 @@ impl Client {
             entry.subs.get_or_insert_with(retry.clone(), || TopicSubscription::new(None, retry_options, version));
             names.push(retry);
         }
-        let sub = TopicSubscription {
+        let mut sub = TopicSubscription {
             lite,
             start_offset,
             tail,
@@ -168,6 +168,9 @@ impl Client {
             has_group_retries,
             ..TopicSubscription::new(Some(consumer), options, version)
         };
+        if handling.has_default_start && !sub.options.broadcast && sub.lite.is_none() && !sub.is_worker() {
+            sub.progress = super::GroupProgress::Unknown { without_offset: Vec::new(), in_flight: 0 };
+        }
         entry.subs.insert(topic.clone(), sub);
         if is_member {
             entry.min_version = self.heartbeats.bump_version();

@@ -23,6 +23,19 @@ fn error_for_an_unreachable_broker_names_its_address_and_the_setting() {
 }
 
 #[test]
+fn new_consumer_reports_an_unreachable_broker() {
+    let mut world = World::new(&["a"]).topic("T", 1);
+    world.cluster.dead.insert(world.address("a"));
+    let handling = crate::Handling { has_default_start: true, ..crate::Handling::default() };
+    let options = crate::SubscribeOptions::default();
+    world.client.subscribe_with(world.time(), ("g", "T"), options, crate::Source::Topic, handling).unwrap();
+    world.advance(4_000);
+    let is_reported =
+        |event: &Event| matches!(event, Event::ConsumerError { error, .. } if error.message.contains(SETTING));
+    assert!(world.events.iter().any(is_reported), "{:?}", world.events);
+}
+
+#[test]
 fn other_failures_do_not_name_the_setting() {
     let mut world = World::new(&["a"]).topic("T", 1);
     world.cluster.silent.insert(world.address("a"));
