@@ -37,6 +37,7 @@ fn slave_that_joins_late_serves_kept_messages_after_its_promotion() {
     unconfirmed
         .args(["broker", "--name=a", "--listen=127.0.0.1:0", "--attached", "--dir"])
         .arg(cluster.dir.join("slave"));
+    unconfirmed.args(["--namesrv", &cluster.namesrv.namesrv]).stdin(std::process::Stdio::piped());
     let refusal = String::from_utf8(unconfirmed.output().expect("run the broker").stderr).expect("text");
     let (_, end) = refusal.split_once("pass --promote-at ").unwrap_or_else(|| panic!("not refused: {refusal}"));
     let mut promoted = cluster.start_broker("slave", &format!("brokerName=a\npromoteAt={end}"));
