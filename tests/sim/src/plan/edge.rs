@@ -73,11 +73,9 @@ impl ClusterConfig {
             let centers = [
                 "",
                 "",
-                "",
-                "brokers 2",
-                "brokers 2",
                 "slaves 1",
-                "slaves 1 in_sync 1",
+                "brokers 2",
+                "brokers 2",
                 "slaves 1 in_sync 1",
                 "slaves 1 in_sync 2",
                 "members 3",
