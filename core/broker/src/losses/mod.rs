@@ -125,7 +125,7 @@ impl<S: Store> Broker<S> {
         }
         if self.losses.table.was_slave {
             self.losses.table.has_semi_sync_master = saved.has_semi_sync_master;
-        } else if saved.has_semi_sync_master.is_some() && !self.catalog().exists() {
+        } else if saved.has_semi_sync_master.is_some() && !self.tables.catalog.exists() {
             // With a catalog, the store mark shows whether messages are missing.
             self.report_loss(Loss { is_minimum: Some(true), ..Loss::new(LossCause::Promotion, "", "") });
         }
