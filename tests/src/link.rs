@@ -270,7 +270,7 @@ impl Connection {
         self.try_commit(group, topic, queue, offset).expect("commit response");
     }
 
-    /// Like [`Self::commit`], but returns connection errors.
+    /// Like [`Self::commit`], but returns connection errors and refusals.
     pub fn try_commit(&mut self, group: &str, topic: &str, queue: i32, offset: i64) -> io::Result<()> {
         let (queue, offset) = (queue.to_string(), offset.to_string());
         let fields = [
@@ -280,8 +280,11 @@ impl Connection {
             ("commitOffset", offset.as_str()),
         ];
         let response = self.call(code::UPDATE_CONSUMER_OFFSET, &fields, b"")?;
-        assert_eq!(response.code, 0, "commit was refused: {}", response.remark);
-        Ok(())
+        if response.code == 0 {
+            Ok(())
+        } else {
+            Err(io::Error::other(format!("commit was refused: {}", response.remark)))
+        }
     }
 
     /// Sends a message and waits for the response. Returns the queue id and queue offset.

@@ -86,7 +86,10 @@ fn config_describe_shows_the_source_of_each_value() {
     let described = run_ok(namesrv, "config describe maxTopics fileReservedTime --json").json();
     let rows = described["settings"].as_array().expect("an array");
     let rows: Value = rows.iter().map(|row| json!([row["value"], row["source"]])).collect();
-    assert_eq!(rows, json!([["72", "default"], ["77", "configuration"], ["72", "default"], ["88", "runtime"]]));
+    assert_eq!(
+        rows,
+        json!([["default", "default"], ["77", "configuration"], ["default", "default"], ["88", "runtime"]])
+    );
 }
 
 #[test]

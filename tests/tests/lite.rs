@@ -148,7 +148,15 @@ fn lite_topics_continue_after_a_raft_failover() {
     assert_inboxes(&mut reader, 1);
     start_pull(&mut reader, 1, 120_000);
     send_round(&mut conn, 1);
-    let woken = reader.read_response().expect("the follower's response");
+    // A follower that has fallen behind refuses its readers until it has caught up.
+    let woken = wait_for("the follower's response", TIMEOUT, || {
+        let response = reader.read_response().expect("the follower's response");
+        if response.code == SERVICE_NOT_AVAILABLE {
+            start_pull(&mut reader, 1, 120_000);
+            return None;
+        }
+        Some(response)
+    });
     assert_eq!((woken.code, woken.number("nextBeginOffset")), (0, 2), "{}", woken.remark);
 
     group.kill(leader);

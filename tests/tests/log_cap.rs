@@ -75,7 +75,7 @@ fn the_backlog_of_a_full_disk_is_kept_and_a_commit_frees_the_disk() {
 #[test]
 fn status_reports_a_loss_across_a_restart_until_it_is_acknowledged() {
     let tmp = TempDir::new();
-    let options = Options::default().with(&["--max-log-bytes", "20MB"]);
+    let options = Options::default().with(&["--max-log-bytes", "20MB", "--clean-file-forcibly-enable", "true"]);
     let server = Server::start(&tmp, &options);
     server.create_topic(TOPIC, 1);
     let mut conn = server.connect();

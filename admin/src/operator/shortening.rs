@@ -59,7 +59,7 @@ impl Shortening {
             brokers => format!("Excluded messages have no day of recovery on {brokers}"),
         };
         let rank =
-            if self.ends_history { " A broker that is full may now delete any message of the topic." } else { "" };
+            if self.ends_history { " A broker that is full may now delete the topic's consumed messages." } else { "" };
         let (topic, undo) = (&self.topic, self.undo_command());
         format!(
             "warning: the new retention of topic {topic} is shorter{cost}.{uncounted}{rank} {recovery}. To undo the change, run: {undo}"

@@ -3,26 +3,28 @@
 use serde_json::Value;
 use skylark_tests::{Cluster, Connection, Server, TempDir, wait_for};
 
-use super::{run, stdout, timeout, up};
+use super::{run, timeout, up};
 
 const CAP: &str = "maxLogBytes=4M\nmappedFileSizeCommitLog=1M\nmaxMessageSize=256K\n";
+/// Only a bridge then waits for a group.
+const EVICT: &str = "cleanFileForciblyEnable=true\n";
 const COUNT: i64 = 60;
 
 #[test]
 fn one_of_two_brokers_names_the_group_that_pauses_a_bridge() {
-    let center = Cluster::builder().settings(CAP).masters(2).start();
+    let center = Cluster::builder().settings(CAP).settings(EVICT).masters(2).start();
     pause_and_resume(&center, center.node(1), "bridge-blocked");
 }
 
 #[test]
 fn a_raft_center_names_the_group_that_pauses_a_bridge() {
-    let center = Cluster::builder().settings(CAP).raft(3).start();
+    let center = Cluster::builder().settings(CAP).settings(EVICT).raft(3).start();
     pause_and_resume(&center, center.node(center.leader()), "bridge-blocked");
 }
 
 #[test]
-fn a_center_without_forced_cleanup_names_each_group_that_stops_sends() {
-    let builder = || Cluster::builder().settings(&format!("{CAP}cleanFileForciblyEnable=false\n"));
+fn a_center_with_default_settings_names_the_group_that_stops_sends() {
+    let builder = || Cluster::builder().settings(CAP);
     let center = builder().masters(2).start();
     pause_and_resume(&center, center.node(1), "log-full");
     let center = builder().raft(3).start();
@@ -50,24 +52,14 @@ fn pause_and_resume(center: &Cluster, broker: &Server, kind: &str) {
         let status: Value = serde_json::from_slice(&run(&format!("status --json -n {namesrv}")).stdout).expect("JSON");
         status["problems"].as_array().expect("a list").iter().find(|it| it["kind"] == kind).map(Value::to_string)
     };
-    let mut groups = if kind == "log-full" { vec!["office", "tryout"] } else { vec!["office"] };
-    while !groups.is_empty() {
-        let (index, json) = wait_for(kind, timeout(), || {
-            let json = problem()?;
-            Some((groups.iter().position(|group| json.contains(group))?, json))
-        });
-        let (group, status) = (groups.remove(index), run(&format!("status -n {namesrv}")));
-        assert!(!status.status.success() && conn.min_offset("sales", 0) == 0, "{status:?}");
-        for text in [&*json, &*String::from_utf8_lossy(&status.stdout)] {
-            assert!([&*broker.broker, group, "skylark group delete"].iter().all(|part| text.contains(part)), "{text}");
-        }
-        if group == "office" {
-            let end = conn.max_offset("sales", 0);
-            conn.commit(group, "sales", 0, end);
-        } else {
-            stdout(&format!("group delete {group} --yes -n {namesrv}"));
-        }
+    let json = wait_for(kind, timeout(), || problem().filter(|json| json.contains("office")));
+    let status = run(&format!("status -n {namesrv}"));
+    assert!(!status.status.success() && conn.min_offset("sales", 0) == 0, "{status:?}");
+    for text in [&*json, &*String::from_utf8_lossy(&status.stdout)] {
+        assert!([&*broker.broker, "skylark group unsubscribe 'office'"].iter().all(|it| text.contains(it)), "{text}");
     }
+    let end = conn.max_offset("sales", 0);
+    conn.commit("office", "sales", 0, end);
     wait_for("the remaining messages", timeout(), || (conn.max_offset("sales", 0) == COUNT).then_some(()));
-    assert_eq!(problem(), None);
+    assert_eq!((problem(), conn.min_offset("other", 0)), (None, 0));
 }

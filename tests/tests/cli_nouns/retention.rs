@@ -105,7 +105,7 @@ fn a_shorter_retention_names_its_cost_and_can_be_undone() {
         let text = warnings(cli, &format!("topic update audit --retention default{flag}"));
         let cost = "excludes 3 messages, of which the oldest is less than an hour old";
         assert!(text.contains(cost) && text.contains("recoverable for a day") && text.contains(undo), "{text}");
-        assert!(text.contains("A broker that is full may now delete any message of the topic"), "{text}");
+        assert!(text.contains("A broker that is full may now delete the topic's consumed messages"), "{text}");
     }
     overwrite_log(cluster.node(0));
     assert!(cli.text("topic describe audit").contains("recoverable for 24h"));
@@ -136,10 +136,10 @@ fn status_warns_before_history_fills_the_log() {
         send().expect("a stored message");
     }
     let message = find(&cli.json("status")["notes"], "kind", "history-filling")["message"].to_string();
-    assert!(message.contains("stores 2.3 MiB of history, and refuses sends at about 3.0 MiB"), "{message}");
+    assert!(message.contains("stores 2.3 MiB of history, and refuses sends before about 3.0 MiB"), "{message}");
     assert!((0..20).any(|_| send().is_err()));
     let text = String::from_utf8(cli.run("status", b"").stdout).expect("UTF-8 text");
-    assert!(text.contains("of which [audit] is the largest") && !text.contains("lost"), "{text}");
+    assert!(text.contains("topic [audit] keeps its history") && !text.contains("lost"), "{text}");
 }
 
 #[test]

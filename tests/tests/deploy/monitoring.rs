@@ -63,9 +63,11 @@ impl Prometheus {
         for (name, expression) in alerts() {
             let selectors = selectors(&expression);
             assert!(!selectors.is_empty(), "{name} selects no series");
-            // The deployment has no bridge.
-            let needs_bridge = |name: &str| name.starts_with("skylark_bridge_") || name.starts_with("skylark_edge_");
-            queries.extend(selectors.into_iter().filter(|selector| !needs_bridge(selector)));
+            // The deployment has no bridge and no old backlog.
+            let is_absent = |name: &str| {
+                ["skylark_bridge_", "skylark_edge_", "skylark_backlog_"].iter().any(|it| name.starts_with(it))
+            };
+            queries.extend(selectors.into_iter().filter(|selector| !is_absent(selector)));
         }
         assert!(queries.len() > 30, "{queries:?}");
         for query in queries {

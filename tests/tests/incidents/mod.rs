@@ -56,8 +56,9 @@ const INCIDENTS: &[Case] = &[
         "healthy | dead-letters | fine | DeadLetters | 1 pending dead letter"),
     ("subscriptions differ", subscribe_differently, 7,
         "healthy | group-conflict | fine | SubscriptionConflict | different subscriptions"),
-    ("retention overtakes a group", |it| { stop_consumer(it); it.overwrite_log(); run_well(it) }, 1,
-        "degraded | messages-lost | fine | MessagesLost | billing"),
+    ("retention overtakes a group", overtake_group, 1, "degraded | messages-lost | fine | MessagesLost | billing"),
+    ("a group is abandoned", |it| { it.set_attribute("old", "reserve.time", "-1"); run_well(it) }, 12,
+        "healthy | backlog-kept | fine | BacklogKept | has not yet committed the oldest messages of topic [old]"),
     ("a broker is down", |it| { run_well(it); it.world.kill(SINGLE) }, 3,
         "degraded | broker-missing | unknown | NoMaster ServerDown | no broker named b"),
     ("a Raft node is down", |it| { run_well(it); it.world.kill(1) }, 6,
@@ -73,8 +74,7 @@ const INCIDENTS: &[Case] = &[
 #[rustfmt::skip]
 const HARMLESS: &[Case] = &[
     ("an abandoned group, and a group that has left a topic", run_well, 16, HEALTHY),
-    ("retention overtakes those groups", |it| { run_well(it); it.overwrite_log() }, 2,
-        "healthy | | fine | | but the group had not read that topic"),
+    ("the log turns over", |it| { run_well(it); it.set_attribute("bulk", "reserve.bytes", "1"); it.overwrite_log("bulk") }, 2, HEALTHY),
     ("an idle topic", |it| { poison(it, Ordered, Succeeds); it.has_traffic = false }, 16, HEALTHY),
     ("a rolling restart", |it| { run_well(it); restart_all(it) }, 16, HEALTHY),
     ("a NameServer restarts", |it| { run_well(it); it.world.kill(0); it.world.restart_namesrv(0) }, 3, HEALTHY),
@@ -179,6 +179,13 @@ fn stop_consumer(stage: &mut Stage) {
     stage.run(30);
     stage.world.kill(node);
     stage.run(30);
+}
+
+fn overtake_group(stage: &mut Stage) {
+    stop_consumer(stage);
+    stage.set_attribute("orders", "reserve.bytes", "1");
+    stage.overwrite_log("orders");
+    run_well(stage);
 }
 
 fn crash(stage: &mut Stage) {

@@ -16,6 +16,7 @@ use skylark_client_core::{
 use skylark_core::config::Role;
 use skylark_core::testing::{message, topic_config};
 use skylark_core::wire::request::Request;
+use skylark_core::wire::types::TopicConfig;
 use skylark_test_cluster::{World, address};
 
 pub const SCRAPE_SECONDS: u64 = 15;
@@ -89,7 +90,8 @@ impl Transport for Link {
 }
 
 impl Stage {
-    /// Starts a cluster with a past: the groups `tryout` and `billing` last read the topic `old` four days ago.
+    /// Starts a cluster with a past: the groups `tryout` and `billing` last read the topic `old` four days ago. Its
+    /// retention will end their backlog.
     pub fn new() -> Self {
         let mut world = World::new();
         world.namesrv();
@@ -117,6 +119,7 @@ impl Stage {
                 stage.world.request(broker, Request::UpdateTopic { config: topic_config(topic, 2) });
             }
         }
+        stage.set_attribute("old", "reserve.time", "720");
         stage.run(2);
         let former =
             ["tryout", "billing"].map(|group| stage.subscribe((group, "old", "*"), Mode::Pull, Handler::Succeeds));
@@ -130,6 +133,13 @@ impl Stage {
         stage.world.jump_to(stage.world.now.mono.plus_ms(4 * 86_400_000));
         stage.run(40);
         Self { has_traffic: true, series: BTreeMap::new(), seconds: 0, ..stage }
+    }
+
+    pub fn set_attribute(&mut self, topic: &str, name: &str, value: &str) {
+        let config = TopicConfig { attributes: vec![(name.into(), value.into())], ..topic_config(topic, 2) };
+        for broker in [self.leader(), SINGLE] {
+            self.world.request(broker, Request::UpdateTopic { config: config.clone() });
+        }
     }
 
     pub fn leader(&mut self) -> usize {
@@ -174,10 +184,10 @@ impl Stage {
     }
 
     /// Fills the log of the broker `b`, which then deletes all earlier messages.
-    pub fn overwrite_log(&mut self) {
+    pub fn overwrite_log(&mut self, topic: &str) {
         for _ in 0..20 {
             // The broker defers a send while it deletes a segment.
-            _ = self.world.submit(SINGLE, Request::Send(message("bulk", "", &vec![0; 1 << 20])));
+            _ = self.world.submit(SINGLE, Request::Send(message(topic, "", &vec![0; 1 << 20])));
             self.world.run(1000);
         }
     }

@@ -97,6 +97,8 @@ async fn handler_is_canceled_when_its_queue_is_lost() {
     run_until(run, async {
         let cancellation = cancellations.recv().await.expect("a handler");
         assert_eq!(cancellation.reason(), None);
+        // The broker removes a queue only after it is consumed.
+        fixture.server.connect().commit("other", "jobs", 1, 1);
         fixture.server.create_topic("jobs", 1);
         assert_eq!(cancellation.canceled().await, CancelReason::QueueLost);
         assert_eq!(failures.recv().await, Some(true));

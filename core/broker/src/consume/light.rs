@@ -50,11 +50,6 @@ impl<S: Store> Broker<S> {
         Err(Refusal::new(Code::INVALID_PARAMETER, remark))
     }
 
-    /// Returns the state of a light queue, or `None` if the queue does not exist or has expired.
-    pub(crate) fn live_light_state(&self, name: &str) -> Option<LightState> {
-        self.log.light_state(name).filter(|state| !self.is_light_expired(name, *state, self.now.wall))
-    }
-
     /// Returns the offsets of a light queue that are served, or zeros if the queue does not exist or has expired.
     pub(crate) fn light_bounds(&self, name: &str) -> Result<OffsetRange, CacheMiss> {
         let Some(state) = self.live_light_state(name) else { return Ok(OffsetRange::default()) };

@@ -97,6 +97,11 @@ impl<S: Store> Broker<S> {
         handler(self)
     }
 
+    /// Returns the state of a light queue, or `None` if the queue does not exist or has expired.
+    pub(crate) fn live_light_state(&self, name: &str) -> Option<LightState> {
+        self.log.light_state(name).filter(|state| !self.is_light_expired(name, *state, self.now.wall))
+    }
+
     /// Returns whether a light queue is a lite topic whose newest message is older than `lite.topic.expiration`, and
     /// that has no held message.
     pub(crate) fn is_light_expired(&self, name: &str, state: LightState, now: Unix) -> bool {

@@ -120,9 +120,9 @@ impl<S: Store> Broker<S> {
         for (name, share) in &mut run.shares {
             let own = self.committed_tables().topics.get(name).map(|topic| topic.policy).unwrap_or_default();
             if !run.is_measuring {
-                // Until the next search, every kept record counts as owed.
+                // Only a run that has searched can count a loss, so every kept record stays until then.
                 share.owed = Some(LogPos(0));
-                share.held = (!self.holders(name).is_empty()).then_some(LogPos(0));
+                continue;
             }
             if policy.expires_owed() && !share.has_retention {
                 share.expired = share.expired.max(self.expired_by(Retention::default(), name, own.arrived_at, by_age));

@@ -315,6 +315,7 @@ impl Space<'_> {
         if let Some(start) = starts.min().filter(|start| bytes(*start).is_some()) {
             let share = shares.entry(RESEND_LOG.into()).or_insert(Share { floor: NOTHING, ..Share::default() });
             share.floor = share.floor.min(start);
+            share.is_owed_only = false;
             share.due = bytes(share.floor).unwrap_or(0);
         }
     }

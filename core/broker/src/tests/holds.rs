@@ -50,7 +50,9 @@ impl World {
 
     /// Records a broadcast reader for each topic, so that its messages are owed only to its groups.
     pub(super) fn mark_read(&mut self, topics: &[&str]) {
-        topics.iter().for_each(|topic| self.broker.tables.offsets.record_reader(topic));
+        for topic in topics {
+            self.broker.tables.offsets.record_reader(topic);
+        }
     }
 
     /// Lets a shortage of space delete owed messages.
@@ -93,7 +95,7 @@ impl World {
         self.answer_measurements(hours, used);
     }
 
-    fn answer_measurements(&mut self, hours: i64, used: u64) {
+    pub(super) fn answer_measurements(&mut self, hours: i64, used: u64) {
         while !self.held.is_empty() {
             self.complete_measurement(hours, used);
         }

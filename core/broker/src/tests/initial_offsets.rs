@@ -280,7 +280,7 @@ fn confirmed_start_or_reset_survives_a_crash() {
         assert_eq!(world.request(start_at_end("G")), Some(Reply::Done));
         assert_eq!(saved(&world), Some(1), "a start beside {others} groups");
         assert_eq!(saved(&world.restart_with_log(1, 0)), Some(1), "a second crash beside {others} groups");
-        assert!(matches!(world.request(Request::Admin(reset.clone())), Some(Reply::Body(_))));
+        assert!(matches!(world.request(Request::Admin(reset)), Some(Reply::Body(_))));
         assert_eq!(saved(&world), Some(0), "a reset beside {others} groups");
 
         let mut world = world.restart_with_log(1, 0);

@@ -146,7 +146,8 @@ fn explicit_settings_delete_owed_messages_with_a_report() {
 
 #[test]
 fn resolved_dead_letters_expire() {
-    let mut world = World::plain();
+    // With a retention on any topic, the resend log has a share of its own.
+    let mut world = World::with_topic(BrokerConfig::default(), &[("reserve.time", "720")]);
     for body in ["a", "b", "c", "d"] {
         world.send_with("%DLQ%G", body, &[]);
     }
@@ -234,4 +235,18 @@ fn undoing_a_shortened_retention_leaves_no_loss() {
     world.request(set_topic("T", &[("reserve.time", "2")]));
     world.pass_a_week();
     assert_eq!((world.min_max("T"), world.losses().len()), ((1, 1), 1));
+}
+
+#[test]
+fn a_size_limit_reports_the_owed_messages_in_the_parts_that_it_drops() {
+    let mut world = World::with_topic(BrokerConfig::default(), &[("reserve.bytes", "1000000")]);
+    world.send_large("T", 5);
+    world.commit_for("G", queue("T"), 0);
+    world.pass_a_week();
+    world.send_large("T", 25);
+    for _ in 0..7 {
+        world.advance(10_000);
+        world.answer_measurements(0, 10);
+    }
+    assert_eq!((world.min_max("T"), world.broker.losses.messages()), ((5, 30), 5));
 }

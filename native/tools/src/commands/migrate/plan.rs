@@ -160,7 +160,7 @@ impl Plan {
         let updates = self.topics.iter().flat_map(|topic| &topic.destination).filter_map(|(broker, after)| {
             let (master, after) = (&masters[broker], after.clone());
             let (broker, before) = (master.broker.clone(), master.topics.get(&after.name).cloned());
-            (before.as_ref() != Some(&after)).then(|| TopicUpdate { broker, before, after, unreadable_messages: 0 })
+            (before.as_ref() != Some(&after)).then_some(TopicUpdate { broker, before, after, unreadable_messages: 0 })
         });
         concurrently(updates.map(async |update| Ok(cluster.update_topic(vec![update]).await))).await?;
         check_complete(cluster)?;
