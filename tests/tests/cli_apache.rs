@@ -19,7 +19,7 @@ fn commands_work_against_apache() {
     crate::cli_status::check_apache(namesrv);
     crate::cli_bench::check_apache(namesrv);
     let cli = Cli { namesrv, brokers: 1, user: None };
-    check_topics(cli);
+    check_topics(cli, true);
     check_groups(cli);
     // Both checks mostly wait.
     std::thread::scope(|scope| {

@@ -109,7 +109,7 @@ fn release_tier_commands_work_with_masters_and_slaves() {
     let tmp = TempDir::new();
     let cluster = start_cluster(&tmp, "async");
     let cli = Cli { namesrv: &cluster.namesrv, brokers: 2, user: None };
-    check_topics(cli);
+    check_topics(cli, false);
     check_groups(cli);
     check_brokers_can_differ(cli);
     grpc::check_grpc_consumers(cli);
@@ -123,7 +123,7 @@ fn commands_work_with_a_raft_group() {
     let tmp = TempDir::new();
     let cluster = start_cluster(&tmp, "raft");
     let cli = Cli { namesrv: &cluster.namesrv, brokers: 1, user: None };
-    check_topics(cli);
+    check_topics(cli, false);
     check_groups(cli);
     dead_letters::check_resend(cli);
     dead_letters::check_reasons(cli);
@@ -146,7 +146,7 @@ fn commands_work_with_users() {
     check_last_super_user_is_kept(cli);
 }
 
-pub fn check_topics(cli: Cli<'_>) {
+pub fn check_topics(cli: Cli<'_>, is_apache: bool) {
     cli.create_topic("stock", 16);
     cli.text("topic update stock --order true --attribute message.type=NORMAL");
     let sent = cli.json("admin sendMessage -t stock -p apple -k k1 -c fruit -b broker-a -i 15");
@@ -169,10 +169,19 @@ pub fn check_topics(cli: Cli<'_>) {
     cli.fails("topic update stock --read-queues 4 --yes", 2, "16 write queues but only 4 read queues");
     cli.fails("topic update stock", 2, "no setting given");
     cli.fails("topic update typo --perm r", 1, "topic typo not found");
-    assert_eq!(cli.json("topic update stock --queues 4 --dry-run")["brokers"][0]["unreadableMessages"], 0);
+    assert_eq!(
+        cli.json("topic update stock --queues 4 --dry-run")["brokers"][0]["unreadableMessages"],
+        u64::from(is_apache)
+    );
     assert_eq!(cli.json("topic update stock --write-queues 4")["brokers"][0]["before"]["readQueues"], 16);
-    cli.text("topic update stock --queues 2 --attribute message.type=");
-    assert_eq!(cli.json("topic stats stock")[15]["max"], 1, "the unread message keeps its queue");
+    let shrink = "topic update stock --queues 2 --attribute message.type=";
+    if is_apache {
+        cli.fails(shrink, 2, "read queues with 1 message");
+        cli.text(&format!("{shrink} --yes"));
+    } else {
+        cli.text(shrink);
+        assert_eq!(cli.json("topic stats stock")[15]["max"], 1, "the unread message keeps its queue");
+    }
     let config = &cli.json("topic describe stock")["brokers"][0];
     assert_eq!((&config["readQueues"], &config["order"], &config["attributes"]), (&json!(2), &json!(true), &json!({})));
 

@@ -303,7 +303,7 @@ fn emptied_host_rejoins_after_retention_has_deleted_the_start_of_the_log() {
         post(&servers[0].namesrv, "/topics/orders", &[APP], &[b'x'; 16_000]);
         [1, 2, 3].iter().all(|host| !hosts.store(*host).join("commitlog/00000000000000000000").exists()).then_some(())
     });
-    // The limit has evicted messages that nobody read.
+    // The limit has evicted unread messages.
     operator.try_run("status --acknowledge");
     servers.remove(2).kill();
     fs::remove_dir_all(hosts.store(3)).expect("empty the store");

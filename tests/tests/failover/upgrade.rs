@@ -14,7 +14,7 @@ use crate::catalog::Operator;
 use crate::cli_status::{topics_and_groups, wait_for_status};
 
 /// The commits of the releases from which a cluster upgrades one node at a time.
-const RELEASES: [&str; 3] = ["bf61be92", "a8bb29c", "1e6fb9d"];
+const RELEASES: [&str; 4] = ["9bc36412", "bf61be92", "a8bb29c", "1e6fb9d"];
 const DELETE_TOPIC: i32 = 215;
 /// The name of the broker outside the Raft group.
 const SECOND: &str = "second";

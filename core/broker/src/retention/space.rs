@@ -83,7 +83,7 @@ pub(super) struct Space<'a> {
     pub missing_bytes: u64,
 }
 
-/// What must yield, beyond the busy topics, to keep sends going.
+/// The records that must yield, beyond the busy topics, to keep sends going.
 struct Shortage {
     history: History,
     classes: &'static [Class],

@@ -17,6 +17,8 @@ pub(super) struct Deliveries {
     received: BTreeSet<u64>,
     /// The nodes whose disk space the simulator has limited at some time.
     limited_disks: BTreeSet<usize>,
+    /// The messages whose producer was still sending when days passed, which ends the deduplication window.
+    beyond_window: BTreeSet<u64>,
 }
 
 #[derive(Debug)]
@@ -99,6 +101,11 @@ impl Oracle {
         self.deliveries.recalls.contains_key(&number)
     }
 
+    pub(super) fn end_dedup_windows(&mut self) {
+        let unacked = self.sent.keys().filter(|number| !self.ledger.acked.contains_key(number));
+        self.deliveries.beyond_window.extend(unacked);
+    }
+
     /// Records that the simulator limited the free disk space of `node`.
     pub fn on_disk_limited(&mut self, node: usize) {
         self.deliveries.limited_disks.insert(node);
@@ -113,7 +120,7 @@ impl Oracle {
     pub(super) fn check_delivered_once(&mut self, number: u64, queue_pos: QueuePosition) -> CheckResult {
         let broker = queue_pos.broker;
         let is_plain = self.sent.get(&number).is_some_and(|sent| sent.half.is_none() && sent.delayed.is_none());
-        if self.uses_raft && is_plain {
+        if self.uses_raft && is_plain && !self.deliveries.beyond_window.contains(&number) {
             let copies = self.deliveries.copies.entry((broker, number)).or_default();
             if copies.insert(queue_pos) && copies.len() > 1 {
                 return Err(("DEL-18", format!("message {number} is stored at {copies:?}")));

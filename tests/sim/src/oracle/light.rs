@@ -185,6 +185,7 @@ impl Queue {
 impl Oracle {
     pub fn on_days_passed(&mut self, time: u64) {
         self.light.day_jumps.push(time);
+        self.end_dedup_windows();
     }
 
     /// Records a request of the light client that a replica of `broker` is about to handle. The request is retried if
