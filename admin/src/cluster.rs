@@ -94,6 +94,11 @@ pub(super) async fn update_broker_config(cmd: &Invocation) -> Result<CommandOutp
         }
     }
     fan_out.finish(cmd, &format!("updateBrokerConfig {key}"), &mut reached).await?;
+    if key == "fileReservedTime" && value != "default" || key == "cleanFileForciblyEnable" && value == "true" {
+        cmd.note(format!(
+            "warning: with {key}={value}, a broker also deletes unread messages; the value `default` keeps them"
+        ));
+    }
     Ok(CommandOutput::Done(format!("set {key} to {value} on {}", pluralize(reached.len(), "broker"))))
 }
 

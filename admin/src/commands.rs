@@ -54,7 +54,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     command("clusterList", "m moreStats?, c clusterName", "List brokers with their version, throughput and disk usage", "", None),
     command("brokerStatus", "b brokerAddr, c clusterName", "Show a broker's runtime statistics", "-b 127.0.0.1:10911", None),
     command("getBrokerConfig", "b brokerAddr, c clusterName", "Show a broker's configuration", "-b 127.0.0.1:10911", None),
-    command("updateBrokerConfig", "b brokerAddr, c clusterName, k key!, v value!", "Change a setting of a running broker. The change survives restarts", "-b 127.0.0.1:10911 -k fileReservedTime -v 48", None),
+    command("updateBrokerConfig", "b brokerAddr, c clusterName, k key!, v value!", "Change a setting of a running broker. The change survives restarts", "-b 127.0.0.1:10911 -k maxMessageSize -v 8M", None),
     command("haStatus", "b brokerAddr, c clusterName", "Show a master's replication status and replica lag", "-b 127.0.0.1:10911", None),
     command("brokerHistory", "b brokerAddr!, s timestamp", "Show a broker's traffic and consumer lag in the last hour, its recent events and its replicas; with -s, only after a given time. Skylark only", "-b 127.0.0.1:10911 -s 15m", None),
     command("departedBrokers", "", "List the brokers that left the cluster in the last 24 hours and have not returned. Skylark only", "", None),

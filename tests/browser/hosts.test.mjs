@@ -195,7 +195,8 @@ describe("hosts", { concurrency: 3 }, () => {
   }
 
   test("a Durable Object deletes its oldest messages to stay within storageBytes", async (t) => {
-    const host = await start(t, "workerd", { ...OPEN_ACCESS, storageBytes: 32 * MIB });
+    const settings = { cleanFileForciblyEnable: true };
+    const host = await start(t, "workerd", { ...OPEN_ACCESS, storageBytes: 32 * MIB, settings });
     const client = await connect(t, host);
     await client.admin.createTopic("big");
     const [producer, body] = [client.producer({ compress: false }), randomBytes(MIB / 2)];

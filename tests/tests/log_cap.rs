@@ -96,6 +96,32 @@ fn status_reports_a_loss_across_a_restart_until_it_is_acknowledged() {
     }
 }
 
+#[test]
+fn a_backlog_stops_only_its_own_topic_also_after_a_restart() {
+    // This test covers guarantee DUR-15.
+    let tmp = TempDir::new();
+    let options = Options::default().with(&["--max-log-bytes", "40M"]);
+    let server = Server::start(&tmp, &options);
+    server.create_topic(TOPIC, 1);
+    let mut conn = server.connect();
+    conn.commit("billing", TOPIC, 0, 0);
+    let body = vec![1; 200 << 10];
+    assert!((0..300).any(|_| conn.send(TOPIC, 0, "", &body).expect("a response").is_err()));
+    assert!(server.stop().success());
+
+    let server = Server::start(&tmp, &options);
+    wait_for("the problem", TIMEOUT, || {
+        let status = Command::new(binary()).args(["status", "-n", &server.namesrv]).output().expect("run skylark");
+        String::from_utf8_lossy(&status.stdout).contains("refuses sends to topic orders").then_some(())
+    });
+    let mut conn = server.connect();
+    assert!(conn.send(TOPIC, 0, "", &body).expect("a response").is_err());
+    for _ in 0..300 {
+        conn.send("other", 0, "", &body).expect("a response").expect("the other topic has space");
+    }
+    assert_eq!(conn.min_offset(TOPIC, 0), 0);
+}
+
 fn start_with_hold(tmp: &TempDir, options: &Options) -> Server {
     let server = Server::start(tmp, options);
     server.create_topic(TOPIC, 1);

@@ -93,6 +93,7 @@ struct Options {
     canary: Option<String>,
     hold: Option<HoldOptions>,
     max_log_bytes: Option<f64>,
+    is_log_limit_implied: Option<bool>,
     when_log_full: Option<String>,
     resident_bytes: Option<u32>,
     /// Broker settings. Only those that can change at runtime are allowed.
@@ -127,6 +128,7 @@ impl Options {
             hot_bytes: MAX_LOG_BYTES,
             hold: self.hold.as_ref().map(|hold| Hold { group: hold.group.clone(), topics: hold.topics.clone() }),
             max_log_bytes: self.max_log_bytes.unwrap_or_default() as u64,
+            is_log_limit_implied: self.is_log_limit_implied.unwrap_or_default(),
             when_log_full: when_log_full
                 .map_err(|valid| format!("invalid whenFull: expected {valid}"))?
                 .unwrap_or_default(),

@@ -153,10 +153,10 @@ pub(super) fn check_broker(set: &ReplicaSet, broker: &Broker, problems: &mut Vec
     let used = details.disk_percent().unwrap_or_default();
     if is_disk_full(details) {
         let fault = format!("refuses messages, because its disk is {used}% full (diskSpaceWarningLevelRatio)");
-        report("disk-full", &fault, "free disk space, or release the backlogs that this list names");
+        report("disk-full", &fault, "free or add disk space, or release any backlog that this list names");
     } else if is_disk_nearly_full(details) {
         let fault = format!("may soon refuse messages, because its disk is {used}% full (diskSpaceCleanForciblyRatio)");
-        report("disk-nearly-full", &fault, "free disk space, or release the backlogs that this list names");
+        report("disk-nearly-full", &fault, "free or add disk space, or release any backlog that this list names");
     }
     for (kind, fault, remedy) in bridges::cap_problems(details) {
         report(kind, &fault, remedy);

@@ -109,7 +109,10 @@ impl Cluster {
             let inherited = storage.as_ref().filter(|it| it.is_own_retention && !old.is_set());
             let inherited = inherited
                 .map(|it| Retention { ms: it.retention_ms.or(Retention::FOREVER.ms), bytes: it.retention_bytes });
-            if new.covers(inherited.unwrap_or(old), default_ms) {
+            // Owed messages can be older than the default retention.
+            let oldest = storage.as_ref().and_then(|it| Some(it.keeps_owed.and(it.now)? - it.oldest_stored_at?));
+            let expires_owed = new.ms.zip(oldest).is_some_and(|(max_age, age)| age > max_age);
+            if new.covers(inherited.unwrap_or(old), default_ms) && !expires_owed {
                 continue;
             }
             let flags = [

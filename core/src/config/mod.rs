@@ -349,6 +349,8 @@ pub struct BrokerConfig {
     /// Maximum size of the log in bytes; 0 means unlimited. The driver must call [`Self::check_log_cap`]. Setting:
     /// `maxLogBytes`.
     pub max_log_bytes: u64,
+    /// Whether that limit is a host's default, which evicts no owed message. No setting changes this.
+    pub is_log_limit_implied: bool,
     /// Setting: `whenLogFull`. Default: [`WhenLogFull::Refuse`].
     pub when_log_full: WhenLogFull,
     /// The hold of a bridge that runs in the same process. It is not a setting, and it is not stored.
@@ -458,6 +460,7 @@ impl Default for BrokerConfig {
             auth: AuthConfig::default(),
             retention: RetentionPolicy::default(),
             max_log_bytes: 0,
+            is_log_limit_implied: false,
             when_log_full: WhenLogFull::Refuse,
             hold: None,
             tls: TlsServer::default(),

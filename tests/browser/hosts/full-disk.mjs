@@ -23,7 +23,7 @@ describe("a full disk", { concurrency: true, timeout: 120_000 }, () => {
     const edge = await openEdge(t, mountDisk(24), center, { on: (event) => events.push(event) });
     const isFull = () => events.findLast(({ kind }) => kind === "full")?.full;
     const error = await sendUntilRefused(edge.send);
-    assert.match(error.message, FULL);
+    assert.match(error.message, /no more space for topic \[orders\]: bridge \[shop\]/);
     assert.equal(isFull(), true);
 
     center.isReachable = true;
@@ -78,7 +78,8 @@ describe("a full disk", { concurrency: true, timeout: 120_000 }, () => {
 
     // A Durable Object also runs only briefly each time.
     await waitFor(async () => {
-      const broker = await openBroker({ storage: options.storage, settings: { cleanResourceInterval: 100 } });
+      const settings = { cleanResourceInterval: 100, cleanFileForciblyEnable: true };
+      const broker = await openBroker({ storage: options.storage, settings });
       t.after(() => broker.close());
       const { admin } = await broker.connect({ timeout: 30_000 });
       const hasDeleted = async () => (await admin.topicStats("orders")).some(({ min }) => min > 0);

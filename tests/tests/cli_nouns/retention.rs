@@ -77,7 +77,7 @@ fn describe_shows_the_size_and_the_retention_in_effect() {
     for (flags, shown) in [
         ("--perm rw", "30d or 2.0 MiB"),
         ("--retention never", "2.0 MiB"),
-        ("--retention-size default", "3d (broker default)"),
+        ("--retention-size default", "3d (broker default), or until consumed"),
         ("--retention 2w", "14d"),
         ("--retention forever", "forever"),
     ] {

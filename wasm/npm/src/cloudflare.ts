@@ -166,6 +166,7 @@ export abstract class BrokerObject<Env = unknown> extends DurableObject<Env> {
       { ...options, maxLogBytes, residentBytes, settings: { ...SETTINGS, ...options.settings } },
       {
         openStorage: () => openDurableObjectSql(this.#storage, storageBytes),
+        isLogLimitImplied: options.maxLogBytes === undefined,
         sockets: SOCKET_LIMITS,
         windowBytes: WINDOW_BYTES,
         modules: await loadModules(),

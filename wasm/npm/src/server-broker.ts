@@ -60,6 +60,8 @@ export interface Platform {
   readonly loopbackPort?: number;
   /** The settings from a native server's file. With them, the `tokens` option supplies only keys and a socket limit. */
   readonly fileSettings?: Readonly<Record<string, string>> | undefined;
+  /** Whether `maxLogBytes` is the platform's default, and not the application's choice. */
+  readonly isLogLimitImplied?: boolean;
   readonly sockets: SocketLimits;
   /** The maximum number of message bytes that the bridge has in flight. */
   readonly windowBytes?: number;
@@ -324,6 +326,7 @@ function nodeOptions(options: BrokerOptions, verifier: TokenVerifier | undefined
     strict: true,
     canary: undefined,
     ...storeLimitsOf(options),
+    isLogLimitImplied: platform.isLogLimitImplied,
     residentBytes,
     loopbackPort: platform.loopbackPort,
     settings: toList(settings),

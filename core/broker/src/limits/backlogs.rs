@@ -106,7 +106,9 @@ impl<S: Store> Broker<S> {
     /// Returns who keeps the oldest messages of a topic, and how an operator releases them.
     pub(crate) fn describe_claim(&self, claim: &Claim, is_lite: bool) -> (String, String) {
         let Claim { group, topic, is_hold, is_history } = claim;
-        let set_retention = format!("(`skylark topic update '{topic}' --retention 3d --yes`)");
+        // Without `--yes`, the command counts the messages that it excludes, and can be undone.
+        let confirm = if self.is_in_recovery(topic) { " --yes" } else { "" };
+        let set_retention = format!("(`skylark topic update '{topic}' --retention 3d{confirm}`)");
         if *is_history {
             return (format!("topic [{topic}] keeps its history"), format!("lower its retention {set_retention}"));
         }

@@ -112,9 +112,8 @@ impl<S: Store> Broker<S> {
     /// Returns whether the settings let a shortage of space delete the messages of a claim. `whenLogFull=dropOldest`
     /// lets it delete those of any claim.
     pub(crate) fn can_evict(&self, Claim { group, topic, is_hold, is_history }: &Claim) -> bool {
+        let has_limit = self.config.max_log_bytes > 0 && !self.config.is_log_limit_implied;
         let has_no_group = || group.is_empty() && self.is_user_topic(topic) && !self.has_consumers(topic);
-        !is_hold
-            && !is_history
-            && (self.config.retention.evicts_owed() || self.config.max_log_bytes > 0 && has_no_group())
+        !is_hold && !is_history && (self.config.retention.evicts_owed() || has_limit && has_no_group())
     }
 }

@@ -74,6 +74,8 @@ pub struct Backlogs {
     pub measured_at: Option<Instant>,
     /// The end of the log from which a backlog may have reached its limit.
     pub valid_until: LogPos,
+    /// Whether the broker has decided if it needs a measurement before its first retention run.
+    pub is_started: bool,
     /// Whether the broker has reported that it refuses sends to a topic.
     pub is_reported: bool,
 }

@@ -66,6 +66,19 @@ pub struct PlannedDeletion {
 }
 
 impl PlannedDeletion {
+    pub const NONE: Self = Self {
+        for_age: LogPos(0),
+        for_disk: LogPos(0),
+        for_usage: LogPos(0),
+        for_cap: LogPos(0),
+        for_headroom: LogPos(0),
+        needed_to_send: LogPos(0),
+        needed_to_append: LogPos(0),
+        excess: 0,
+        over_threshold: 0,
+        disk_reason: Reason::Disk,
+    };
+
     /// Returns the start that satisfies every cause.
     pub fn target(&self) -> LogPos {
         self.for_age.max(self.for_disk).max(self.for_cap).max(self.for_headroom)

@@ -89,6 +89,9 @@ impl<S: Store> Broker<S> {
         if self.retention.erasure.closing.is_some() {
             self.close_segment(now);
         }
+        if !self.retention.backlogs.is_started {
+            self.start_first_measurement();
+        }
         if self.log.planned_deletion().is_some() || self.retention.run.is_some() {
             self.continue_retention(now);
         }
@@ -101,9 +104,9 @@ impl<S: Store> Broker<S> {
         let role = (self.is_slave(), self.raft_term());
         if mem::replace(&mut self.retention.role, role) != role {
             (self.retention.timer_end, self.retention.due_copies_end) = (0, 0);
-            self.retention
-                .run
-                .take_if(|run| !matches!(run.stage, Stage::Copying(_) | Stage::Deleting { .. } | Stage::Counting(_)));
+            let is_undecided =
+                |run: &Run| !matches!(run.stage, Stage::Copying(_) | Stage::Deleting { .. } | Stage::Counting(_));
+            self.retention.run.take_if(|run| is_undecided(run) && !run.is_dry);
             if let Some(run) = self.retention.run.as_mut().filter(|run| matches!(run.stage, Stage::Copying(_))) {
                 run.stage = Stage::Counting(Tally::default());
             }
@@ -170,6 +173,7 @@ impl<S: Store> Broker<S> {
             },
             Stage::Planning(mut probes) => {
                 match self.continue_plan(run, &mut probes).map_err(|pause| self.pause(now, pause)) {
+                    Ok(()) if run.is_dry => Next::End,
                     Ok(()) => Next::Continue(Stage::Starting),
                     Err(true) => Next::Wait(Stage::Planning(probes)),
                     Err(false) => self.approve_deletion(now, run, LogPos(0)),
@@ -344,6 +348,9 @@ impl<S: Store> Broker<S> {
 
     /// Lets the log delete the segments below `new_start`.
     fn approve_deletion(&mut self, now: Now, run: &mut Run, new_start: LogPos) -> Next {
+        if run.is_dry {
+            return Next::End;
+        }
         (run.limit, self.retention.deadline, self.retention.awaited) = (new_start, None, None);
         let is_held = self.retention.blocker.as_ref().is_some_and(|blocker| !blocker.is_released);
         let is_for_bridge = run.reason() == Reason::Cap && self.config.max_log_bytes == 0;

@@ -17,6 +17,7 @@ use crate::consume::source::Source;
 use crate::history::events::EventKind;
 use crate::limits::backlogs::FREE_SPACE_FACTOR;
 use crate::limits::state::{Claim, TopicBacklog};
+use crate::log::PlannedDeletion;
 use crate::tables::topics::{DLQ, RETRY, Topic};
 
 /// Interval between measurements while no backlog is listed, in ms.
@@ -31,8 +32,24 @@ const LARGE_DIVISOR: u64 = 4;
 const MIN_SHARED_SEGMENTS: u64 = 5;
 /// Sends cause a measurement at most once while the log grows by the capacity divided by this number.
 const PRECISION: u64 = 64;
+pub(super) const MIN_GROWTH_BYTES: u64 = 64 << 10;
 
 impl<S: Store> Broker<S> {
+    /// Starts a run that only measures, if a new master's store may have a large backlog. The first retention run is a
+    /// minute away, and sends could fill the store meanwhile.
+    pub(super) fn start_first_measurement(&mut self) {
+        let Some(capacity) = self.backlog_capacities().into_iter().flatten().min() else { return };
+        let is_large = self.log.size() + self.log.kept().disk_bytes() > capacity / LARGE_DIVISOR;
+        if self.is_slave() || self.retention.run.is_some() || is_large && self.log.is_counting_sizes() {
+            return;
+        }
+        self.retention.backlogs.is_started = true;
+        if is_large {
+            let run = self.new_run(PlannedDeletion::NONE);
+            self.retention.run = Some(Run { is_measuring: true, is_dry: true, ..run }.into());
+        }
+    }
+
     pub(super) fn is_measurement_due(&self) -> bool {
         let backlogs = &self.retention.backlogs;
         !backlogs.listed.is_empty() || backlogs.measured_at.is_none_or(|at| self.now.mono.ms_since(at) >= INTERVAL_MS)
@@ -83,7 +100,7 @@ impl<S: Store> Broker<S> {
             self.out.push_back(Output::Event(ServerEvent::LogRecovered));
         }
         let growth = growth.zip(capacity).filter(|_| is_shared);
-        let growth = growth.map(|(growth, capacity)| growth.max(capacity / PRECISION).max(64 << 10));
+        let growth = growth.map(|(growth, capacity)| growth.max(capacity / PRECISION).max(MIN_GROWTH_BYTES));
         backlogs.valid_until = growth.map_or(NOTHING, |growth| self.log.end().plus(growth));
         backlogs.listed = listed;
         backlogs.capacity = capacity;

@@ -81,6 +81,8 @@ struct Run {
     shares: OrdMap<String, shares::Share>,
     /// Whether the run looks for the oldest owed message of every topic, and measures the backlogs.
     is_measuring: bool,
+    /// Whether the run ends after that measurement. The log has not proposed such a run.
+    is_dry: bool,
     owed: owed::Owed,
     /// The position below which each topic with a retention of its own has expired.
     expired: OrdMap<String, LogPos>,

@@ -17,6 +17,7 @@ use skylark_store::consume_queue::TopicKey;
 use skylark_store::kept::{Part, queue_name};
 
 use super::Run;
+use super::measure::MIN_GROWTH_BYTES;
 use super::owed::claim_of;
 use super::scan::{Budget, Pause};
 use super::shares::{NOTHING, Previous, Share};
@@ -173,8 +174,10 @@ impl<S: Store> Broker<S> {
         }
         if run.is_measuring && !is_counting {
             self.measure_backlogs(run);
+        } else if run.is_measuring {
+            self.retention.backlogs.valid_until = self.log.end().plus(MIN_GROWTH_BYTES);
         }
-        if !has_claims {
+        if !has_claims || run.is_dry {
             run.shares.clear();
             return Ok(());
         }

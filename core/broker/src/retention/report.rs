@@ -81,6 +81,8 @@ impl<S: Store> Broker<S> {
             default_retention_ms: Some(Retention::default().max_age_ms(default_ms)),
             recoverable_until: policy.recovery.filter(|it| *it != Recovery::UNKNOWN).map(|recovery| recovery.until),
             holds: holds.map(|hold| hold.group.clone()).collect(),
+            keeps_owed: (!policy.has_retention() && !self.config.retention.expires_owed() && self.can_be_owed(name))
+                .then_some(true),
             kept_bytes,
             max_log_bytes,
             moved_messages: moved.map(|bounds| bounds.max - bounds.min).filter(|count| *count > 0),

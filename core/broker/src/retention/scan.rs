@@ -101,6 +101,7 @@ impl<S: Store> Broker<S> {
         Run {
             is_mirrored,
             is_measuring,
+            is_dry: false,
             owed: Owed::default(),
             expired: OrdMap::new(),
             shares: OrdMap::new(),

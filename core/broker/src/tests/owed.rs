@@ -225,12 +225,15 @@ fn undoing_a_shortened_retention_leaves_no_loss() {
     world.send_with("T", "a", &[]);
     world.commit_for("G", queue("T"), 0);
     world.pass_a_week();
-    world.request(set_topic("T", &[("reserve.time", "2")]));
-    world.run_retention(0, 10);
-    assert_eq!(world.read("T", 0), "0:a");
-    world.request(set_topic("T", &[("reserve.time", "-1")]));
-    world.pass_a_week();
-    assert_eq!((world.read("T", 0), world.losses()), ("0:a".into(), vec![]));
+    // The second retention is longer than the default, but shorter than the message's age.
+    for hours in ["2", "100"] {
+        world.request(set_topic("T", &[("reserve.time", hours)]));
+        world.run_retention(0, 10);
+        assert_eq!(world.read("T", 0), "0:a");
+        world.request(set_topic("T", &[("reserve.time", "-1")]));
+        world.pass_a_week();
+        assert_eq!((world.read("T", 0), world.losses()), ("0:a".into(), vec![]));
+    }
 
     world.request(set_topic("T", &[("reserve.time", "2")]));
     world.pass_a_week();
@@ -249,4 +252,26 @@ fn a_size_limit_reports_the_owed_messages_in_the_parts_that_it_drops() {
         world.answer_measurements(0, 10);
     }
     assert_eq!((world.min_max("T"), world.broker.losses.messages()), ((5, 30), 5));
+}
+
+#[test]
+fn a_removed_queue_keeps_its_consumed_history() {
+    let mut world = World::plain();
+    let attributes = vec![("reserve.time".into(), "720".into())];
+    world.request(Request::UpdateTopic {
+        config: skylark_core::wire::types::TopicConfig { attributes, ..topics::plain_config("T", 2, 6) },
+    });
+    world.request(Request::Send(SendMessage { queue_id: 1, ..message("T", "", b"a") }));
+    world.commit_for("G", QueueRef { topic: "T", queue_id: 1 }, 1);
+    world.request(Request::UpdateTopic { config: topics::plain_config("T", 1, 6) });
+    world.advance(MINUTE);
+    assert_eq!(world.broker.topic_config("T").map(|config| config.read_queues), Some(2));
+}
+
+#[test]
+fn a_default_log_limit_evicts_nothing() {
+    let config = BrokerConfig { max_log_bytes: 8 << 20, is_log_limit_implied: true, ..BrokerConfig::default() };
+    let mut world = World::new(config);
+    assert!(world.fill("T").1.contains("no consumer has read"));
+    assert_eq!((world.min_max("T").0, world.losses()), (0, vec![]));
 }

@@ -1,6 +1,6 @@
 //! Postpones the removal of a topic's read queues until their messages are consumed.
 //!
-//! Invariant: a request never lowers the read queue count below a queue that is still written or has unconsumed messages.
+//! Invariant: a request never lowers the read queue count below a queue that is still written, or has unconsumed messages or history.
 //! The broker records the requested count in [`REQUESTED_QUEUES`], and lowers the actual one as the queues empty.
 
 use skylark_core::prelude::*;
@@ -19,7 +19,14 @@ impl<S: Store> Broker<S> {
     pub(crate) fn set_requested_topic(&mut self, now: Now, mut config: TopicConfig) {
         let requested = config.read_queues;
         if let Some(topic) = self.tables.topics.get(&config.name) {
-            let is_needed = |id: &i32| *id < config.write_queues || self.count_unconsumed(topic, *id as u32) > 0;
+            let is_history = self.is_history(topic.policy.retention());
+            let has_history = |id: u32| {
+                let bounds = self.known_bounds(topic.key, id);
+                is_history && bounds.min < bounds.max
+            };
+            let is_needed = |id: &i32| {
+                *id < config.write_queues || self.count_unconsumed(topic, *id as u32) > 0 || has_history(*id as u32)
+            };
             config.read_queues = (requested..topic.config.read_queues).rfind(is_needed).map_or(requested, |id| id + 1);
         }
         let pending = if config.read_queues > requested { requested.to_string() } else { String::new() };

@@ -5,6 +5,7 @@
 
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::prelude::*;
+use skylark_core::record::Record;
 use skylark_core::time::Now;
 use skylark_core::topic_attributes::{Recovery, Retention, TopicPolicy, retention_values, set_recovery};
 use skylark_core::wire::body::storage::RECOVERY_MS;
@@ -86,8 +87,11 @@ impl<S: Store> Broker<S> {
             let has_messages = (0..queues.queue_count(old.key)).any(|id| !queues.range(old.key, id).is_empty());
             let Retentions { current, previous } = self.retentions_of(&topic);
             let previous = self.union_of(self.union_of(Some(current), previous), self.recoverable(&old.policy));
-            let previous =
-                previous.filter(|it| has_messages && !new.retention().covers(*it, self.default_retention_ms()));
+            let excludes = |it: &Retention| {
+                !new.retention().covers(*it, self.default_retention_ms())
+                    || !it.is_set() && self.may_expire_owed(&topic, new.retention())
+            };
+            let previous = previous.filter(|it| has_messages && excludes(it));
             let until = now.wall.0.saturating_add(RECOVERY_MS);
             set_recovery(&mut config.attributes, previous.map(|retention| Recovery { retention, until }));
             previous.map(|_| ServerEvent::RetentionShortened { topic })
@@ -98,6 +102,14 @@ impl<S: Store> Broker<S> {
         };
         self.out.extend(event.map(Output::Event));
         self.release_blocker();
+    }
+
+    /// Returns whether a topic's first retention may be shorter than the age of its oldest owed message.
+    fn may_expire_owed(&self, topic: &str, retention: Retention) -> bool {
+        let Some(age) = retention.ms.filter(|_| retention != Retention::FOREVER) else { return false };
+        let logged_at = || Some(Record::parse(self.log.record_at(self.log.start()).ok()??.as_ref()).ok()?.0.stored_at);
+        let oldest = self.log.kept().parts_of(topic).next().map(|part| part.oldest).or_else(logged_at);
+        !self.config.retention.expires_owed() && oldest.is_none_or(|at| self.now.wall - at > age)
     }
 
     /// Removes the attributes of the recovery periods that have ended.

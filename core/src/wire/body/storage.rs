@@ -32,6 +32,8 @@ objects! {
         default_retention_ms: Option<i64> = "defaultRetentionMs",
         /// The groups that hold the topic or one of its lite topics.
         holds: Vec<String> = "holds",
+        /// Set if owed messages stay beyond the age limit in effect.
+        keeps_owed: Option<bool> = "keepsOwed",
         /// The size of the records that have outlived their segments.
         kept_bytes: u64 = "keptBytes",
         max_log_bytes: Option<u64> = "maxLogBytes",

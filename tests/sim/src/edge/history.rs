@@ -67,6 +67,8 @@ pub struct History {
     pub(super) predates_retirement: bool,
     /// The number of recoveries that have changed the end of the log.
     pub(super) truncations: usize,
+    /// The start of the log. Earlier records have left their lanes, even if they are kept.
+    pub(super) start: u64,
     /// The position up to which the log has been read.
     end: u64,
     /// The size of a segment, in bytes.
@@ -105,6 +107,7 @@ impl History {
 
     /// Records that retention deletes the log before `new_start`.
     pub(super) fn expire(&mut self, new_start: u64, is_held: bool, kept: &BTreeSet<u64>) {
+        self.start = new_start;
         let deleted = self.records.iter_mut().take_while(|record| record.position < new_start);
         for record in deleted.filter(|record| !kept.contains(&record.position)) {
             record.expiry.get_or_insert(if is_held { Expiry::WithHold } else { Expiry::WithoutHold });

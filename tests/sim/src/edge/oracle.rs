@@ -297,7 +297,9 @@ impl World {
         let brokers = self.brokers_at(hop.from.0);
         let truncations: usize =
             brokers.iter().filter_map(|it| self.edges.histories.get(it)).map(|it| it.truncations).sum();
-        let is_bounded = retained <= sources - resent && copies.len() <= sources * (1 + truncations + migrated.min(1));
+        let is_logged = |copy: &Located<'_>| copy.record.position >= self.edges.histories[&copy.broker].start;
+        let logged = copies.iter().filter(|copy| copy.record.expiry.is_none() && is_logged(copy)).count();
+        let is_bounded = logged <= sources - resent && copies.len() <= sources * (1 + truncations + migrated.min(1));
         if !hop.is_outbound && migrated > 0 && has_new_offsets && is_bounded {
             coverage.hit("message repeated because a move changed its queue and its copy expired");
             return Ok(());

@@ -17,6 +17,8 @@ export interface HubOptions {
   hold?: { readonly group: string; readonly topics: readonly string[] } | undefined;
   /** The cap on the log's size in bytes. 0 means no cap. */
   maxLogBytes?: number | undefined;
+  /** Whether the cap is the host's default, which evicts no unread message. */
+  isLogLimitImplied?: boolean | undefined;
   whenLogFull?: "refuse" | "dropOldest" | undefined;
   /** The number of log bytes that are cached in memory. */
   residentBytes?: number | undefined;

@@ -52,6 +52,8 @@ fn format_retention(storage: &TopicStorage) -> String {
     let limits: Vec<_> = age.into_iter().chain(storage.retention_bytes.map(format_size)).collect();
     let text = if limits.is_empty() { "forever".into() } else { limits.join(" or ") };
     let text = if storage.is_own_retention { text } else { text + " (broker default)" };
+    let is_limited = storage.retention_ms.is_some();
+    let text = if storage.keeps_owed.is_some() && is_limited { text + ", or until consumed" } else { text };
     match storage
         .recoverable_until
         .zip(storage.now)
