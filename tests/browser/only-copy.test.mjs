@@ -113,7 +113,7 @@ for (const [megabytes, history] of FULL_STORES.slice(0, RELEASE_TIER ? undefined
 }
 
 if (RELEASE_TIER) {
-  test("in Firefox, unread messages yield to new ones near the quota, unless the cluster keeps them", async (t) => {
+  test("in Firefox, unread messages yield to new ones near the quota, only if the cluster allows it", async (t) => {
     async function fill(options) {
       const firefox = await launchFirefox({ "dom.quotaManager.temporaryStorage.fixedLimit": 400 << 10 });
       t.after(firefox.close);
@@ -125,7 +125,7 @@ if (RELEASE_TIER) {
       return page;
     }
     // The first cluster is older and has been full for longer, so it would delete first.
-    const [keeping, yielding] = [await fill({ keepUnread: true }), await fill({})];
+    const [keeping, yielding] = [await fill({}), await fill({ keepUnread: false })];
     await waitFor("the loss report", async () => /unconsumed messages/.test(await alarms(yielding)), 120_000);
     await waitFor("free space", async () => Number(await send(yielding)), 60_000);
     await keeping.evaluate(() => consume());

@@ -108,7 +108,7 @@ test("a dead master and a dead slave are reported, and a decommissioned broker c
 });
 
 test("messages that retention took from a group need attention", async (t) => {
-  const server = await startServer("--max-log-bytes", "10M");
+  const server = await startServer("--max-log-bytes", "10M", "--clean-file-forcibly-enable", "true");
   t.after(() => server.stop());
   const client = await connectHere(server);
   const producer = client.producer();

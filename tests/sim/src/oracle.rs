@@ -121,8 +121,8 @@ struct AckRecord {
 /// An offset query, offset commit or pull whose response is pending.
 #[derive(Clone, Debug)]
 pub enum OffsetRequest {
-    /// Includes the number of commits to the queue that arrived before the query.
-    Query(String, QueuePosition, usize),
+    /// Includes the number of commits to the queue that arrived before the query, and the offset that they left.
+    Query(String, QueuePosition, usize, Option<i64>),
     Commit(String, QueuePosition, i64),
     Pull(QueuePosition),
 }

@@ -178,7 +178,9 @@ impl<S: Store> Broker<S> {
         if let Some(due) = stored.due.filter(|_| !send.topic.starts_with(RETRY)) {
             response.recall_handle = self.recall_handle(send.topic, due, unique_key).into();
         }
-        self.park_ack(now, call, &stored.log, props.wait, Reply::Sent(response));
+        // A consumer commits past a message once its retry copy is acknowledged. The copy can inherit `WAIT=false`.
+        let wait = props.wait || send.reconsume_times > 0 || send.topic.starts_with(RETRY);
+        self.park_ack(now, call, &stored.log, wait, Reply::Sent(response));
         Ok(self.account_for(now, &stored.log, 1, props.has_times))
     }
 

@@ -162,6 +162,14 @@ fn wait_false_send_does_not_wait_for_flush() {
 }
 
 #[test]
+fn retry_copy_waits_for_flush_despite_wait_false() {
+    let mut world = World::sync_flush();
+    let text = properties::encode([("WAIT", "false")]);
+    let reply = world.request(Request::Send(SendMessage { reconsume_times: 1, ..message("%RETRY%G", &text, b"1") }));
+    assert!(reply.is_none(), "{reply:?}");
+}
+
+#[test]
 fn batch_is_atomic_and_gets_consecutive_offsets() {
     let mut world = World::plain();
     let mut body = Vec::new();

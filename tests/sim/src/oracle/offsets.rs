@@ -40,7 +40,7 @@ impl Oracle {
                 None
             }
             Request::QueryOffset { group, queue, .. } | Request::ClaimQueue { group, queue, .. } => {
-                Some(OffsetRequest::Query((*group).into(), queue_pos(queue.topic, queue.queue_id)?, 0))
+                Some(OffsetRequest::Query((*group).into(), queue_pos(queue.topic, queue.queue_id)?, 0, None))
             }
             Request::UpdateOffset { group, queue, offset, .. } => {
                 Some(OffsetRequest::Commit((*group).into(), queue_pos(queue.topic, queue.queue_id)?, *offset))
@@ -58,9 +58,10 @@ impl Oracle {
     /// Records a request that a broker accepted. If the request commits an offset, checks that the commit skips no
     /// unacknowledged message.
     pub fn on_request(&mut self, time: u64, node: usize, call: &Call, mut request: OffsetRequest) -> CheckResult {
-        if let OffsetRequest::Query(name, queue, commits) = &mut request {
+        if let OffsetRequest::Query(name, queue, commits, at_arrival) = &mut request {
             let key = (name.clone(), QueuePosition { broker: node, ..*queue });
             *commits = self.broker(node).overwritten.get(&key).map_or(0, Vec::len);
+            *at_arrival = self.broker(node).offsets.get(&key).copied();
         }
         if let OffsetRequest::Commit(name, queue, offset) = &request {
             let queue = QueuePosition { broker: node, ..*queue };
@@ -118,7 +119,9 @@ impl Oracle {
 
     /// Checks a consumer offset that a broker reported.
     pub fn check_offset(&mut self, node: usize, call: &Call, reported: Option<i64>) -> CheckResult {
-        let Some(OffsetRequest::Query(name, queue, commits)) = self.requests.remove(&(call.conn.0, call.opaque)) else {
+        let Some(OffsetRequest::Query(name, queue, commits, at_arrival)) =
+            self.requests.remove(&(call.conn.0, call.opaque))
+        else {
             return Ok(());
         };
         let queue = QueuePosition { broker: node, ..queue };
@@ -129,6 +132,10 @@ impl Oracle {
         let broker = self.broker(node);
         let key = (name, queue);
         let current = broker.offsets.get(&key).copied();
+        // A response that has waited for a save has the offset from the time when the query arrived.
+        if at_arrival.is_some() && reported == at_arrival && current != at_arrival {
+            return Ok(());
+        }
         // After a restart, the broker may have loaded either the last saved offset table or the one that it was
         // writing. Accept the offset from any of these candidates.
         let restored = broker.restored.iter().map(|table| table.get(&key).copied());

@@ -5,7 +5,7 @@ use std::path::Path;
 use skylark_core::record::Record;
 use skylark_core::wire::request::Request;
 use skylark_file_store::fs;
-use skylark_store::kept::Header;
+use skylark_store::kept::{Header, queue_name};
 
 use super::World;
 use crate::node::{self, STORE};
@@ -54,7 +54,7 @@ impl World {
         }
     }
 
-    /// Describes a file that has a message of a topic with a group and without a retention.
+    /// Describes a file that has a message of a topic without a retention, all of whose groups have consumed it.
     fn unerased(&self) -> Option<String> {
         let nodes = self.brokers().flat_map(|broker| self.nodes_of(broker));
         nodes.filter(|node| self.nodes[*node].broker_status().is_some()).find_map(|node| {
@@ -66,25 +66,51 @@ impl World {
                     .get(topic)
                     .is_none_or(|it| !it.is_set() && subscriptions.iter().any(|(_, read)| read == topic))
             });
-            let topics: Vec<_> = topics.collect();
-            ["commitlog", "kept"].into_iter().find_map(|dir| {
+            let files = ["commitlog", "kept"].into_iter().flat_map(|dir| {
                 let files = fs::list(disk, &Path::new(STORE).join(dir)).unwrap_or_default();
-                files.into_iter().find_map(|file| {
-                    let bytes = disk.content(&format!("{STORE}/{dir}/{}", file.name))?;
-                    let topic = stored_topics(&bytes).into_iter().find(|topic| topics.contains(topic))?;
-                    Some(format!("a month after {topic} was consumed, node {node} has it in {dir}/{}", file.name))
+                files.into_iter().map(move |file| format!("{dir}/{}", file.name))
+            });
+            let stored: Vec<_> = files
+                .flat_map(|file| {
+                    let bytes = disk.content(&format!("{STORE}/{file}")).unwrap_or_default();
+                    stored_runs(&bytes).into_iter().map(move |run| (file.clone(), run))
                 })
+                .collect();
+            let groups = node::offset_table(disk).entries;
+            // A group that nobody runs any more may have stopped before the end of a queue.
+            let is_consumed = |run: &StoredRun| {
+                groups.iter().filter(|group| group.topic == run.topic).all(|group| {
+                    let mut offsets = group.queues.iter();
+                    offsets.any(|(id, offset)| queue_name(&run.topic, *id as u32) == run.queue && *offset >= run.end)
+                })
+            };
+            topics.into_iter().find_map(|topic| {
+                let mut runs = stored.iter().filter(|(_, run)| run.topic == topic);
+                let (file, _) = runs.clone().next().filter(|_| runs.all(|(_, run)| is_consumed(run)))?;
+                Some(format!("a month after {topic} was consumed, node {node} has it in {file}"))
             })
         })
     }
 }
 
-/// Returns the topic of a part, or those of the records in a segment.
-fn stored_topics(mut bytes: &[u8]) -> Vec<String> {
-    let mut topics = Vec::from_iter(Header::decode(bytes).map(|header| header.topic));
+/// Consecutive messages of one queue in a file.
+struct StoredRun {
+    topic: String,
+    queue: String,
+    /// The queue offset after the last message.
+    end: i64,
+}
+
+/// Returns the messages in a part or a segment.
+fn stored_runs(mut bytes: &[u8]) -> Vec<StoredRun> {
+    let Header { topic, runs, .. } = Header::decode(bytes).unwrap_or_default();
+    let runs =
+        runs.into_iter().map(|run| StoredRun { topic: topic.clone(), queue: run.queue, end: run.offsets.end as i64 });
+    let mut runs: Vec<_> = runs.collect();
     while let Ok((record, rest)) = Record::parse(bytes) {
-        topics.push(record.topic.into());
+        let queue = queue_name(record.topic, record.queue_id as u32);
+        runs.push(StoredRun { topic: record.topic.into(), queue, end: record.queue_offset + 1 });
         bytes = rest;
     }
-    topics
+    runs
 }
