@@ -308,7 +308,7 @@ test("the topic views and dialogs are accessible", async () => {
     await goTo(own, { place: "topics" });
     await row(own, "cut").waitFor();
     await assertAccessible(own, "list");
-    await goTo(own, { place: "topics", topic: "drained", tab: own === page ? "queues" : "groups" });
+    await goTo(own, { place: "topics", topic: "cut", tab: own === page ? "queues" : "groups" });
     await own.locator('[data-testid="queue-list"], [data-testid="topic-groups"]').waitFor();
     await assertAccessible(own, "topic");
     for (const action of own === page ? ["send", "delete"] : ["edit"]) {
