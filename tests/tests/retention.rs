@@ -249,5 +249,7 @@ fn flip_last_bit(path: &Path) {
 
 /// Returns a store's format version, and whether it has a directory of parts.
 fn format_and_parts(store: &Path) -> (u8, bool) {
-    (fs::read(store.join("checkpoint")).expect("a checkpoint")[4043], store.join("kept").exists())
+    // A broker that is killed while it replaces the checkpoint leaves only the backup.
+    let checkpoint = fs::read(store.join("checkpoint")).or_else(|_| fs::read(store.join("checkpoint.bak")));
+    (checkpoint.expect("a checkpoint")[4043], store.join("kept").exists())
 }

@@ -11,9 +11,12 @@ impl<S: Store> Broker<S> {
     /// retention, or until the messages are counted and the space is known.
     pub(crate) fn history_space(&self) -> Option<(u64, u64)> {
         let topics = Some(&self.tables.topics).filter(|topics| topics.has_retentions())?;
-        let histories =
-            topics.after(None).filter(|topic| self.is_history(self.retentions_of(&topic.config.name).current));
-        let bytes = histories.map(|topic| self.log.stored_bytes(topic.key)).sum::<Option<u64>>()?;
+        let retentions = topics.after(None).map(|topic| (topic.key, self.retentions_of(&topic.config.name).current));
+        let histories = retentions.filter(|(_, retention)| self.is_history(*retention));
+        // Messages beyond a topic's size limit go with their segment.
+        let sizes = histories
+            .map(|(key, retention)| Some(self.log.stored_bytes(key)?.min(retention.bytes.unwrap_or(u64::MAX))));
+        let bytes = sizes.sum::<Option<u64>>()?;
         let limit = self.backlog_capacities().into_iter().flatten().min()?;
         Some((bytes, limit))
     }

@@ -75,7 +75,7 @@ impl Trial {
             self.model.record(&[(Fact::Password("alice"), "first")], true);
             self.model.record(&settings::no_permissions("alice"), true);
         }
-        self.model.record(&[(Fact::Setting("fileReservedTime"), "72")], true);
+        self.model.record(&[(Fact::Setting("fileReservedTime"), "default")], true);
         self.recover();
     }
 
