@@ -77,7 +77,7 @@ impl World {
                 })
                 .collect();
             let groups = node::offset_table(disk).entries;
-            // A group that nobody runs any more may have stopped before the end of a queue.
+            // A group without a running consumer may have stopped before the end of a queue.
             let is_consumed = |run: &StoredRun| {
                 groups.iter().filter(|group| group.topic == run.topic).all(|group| {
                     let mut offsets = group.queues.iter();
