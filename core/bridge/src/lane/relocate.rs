@@ -27,9 +27,18 @@ pub struct Search {
     offset: u64,
     /// The lane and the run that wrote the source's first record, if that record is a copy.
     writer: Option<(u64, u64)>,
-    /// The offsets that may have an anchor, in ascending order, each with the anchor and its broker. The list is empty
-    /// while the search reads from the start of the queue.
-    probes: Vec<(u64, Position, String)>,
+    /// In ascending order of their offsets. The list is empty while the search reads from the start of the queue.
+    probes: Vec<Probe>,
+}
+
+/// An offset that may have an anchor.
+#[derive(Debug)]
+struct Probe {
+    offset: u64,
+    anchor: Position,
+    broker: String,
+    /// Whether the anchor's copy has this offset if no other message lies before it.
+    is_for_copy: bool,
 }
 
 impl Lane {
@@ -64,9 +73,9 @@ impl Lane {
         let (topic, first) = (&*names.mapping.source.topic, SourceRecord::first(records, names.light_queue()));
         let original = first.and_then(|first| first.original(topic));
         let (mut next, mut has_anchor) = (None, false);
-        if let Some((_, anchor, broker)) = search.probes.pop() {
+        if let Some(Probe { anchor, broker, is_for_copy, .. }) = search.probes.pop() {
             let is_renamed = first.is_some_and(|first| first.position(anchor.run) == anchor);
-            let is_migrated = original.is_some_and(|(lane, position)| {
+            let is_migrated = original.filter(|_| is_for_copy).is_some_and(|(lane, position)| {
                 search.writer == Some((lane, position.run)) && Position { run: anchor.run, ..position } == anchor
             });
             if let Some(first) = first.filter(|_| is_renamed || is_migrated) {
@@ -90,16 +99,22 @@ impl Lane {
                 let renamed = cx.sources[names.index].is_gone(broker).then_some(anchor.offset);
                 let distance = original.and_then(|(_, position)| anchor.offset.checked_sub(position.offset));
                 let migrated = first.zip(distance).map(|(first, distance)| first.offset + distance);
-                let offsets = renamed.into_iter().chain(migrated.filter(|_| names.light_queue().is_none()));
+                let migrated = migrated.filter(|_| names.light_queue().is_none());
+                let offsets = renamed.into_iter().chain(migrated);
                 let ahead = offsets.filter(|at| (pulled.start..pulled.end).contains(at) && at + 1 >= search.at.offset);
-                search.probes.extend(ahead.map(|offset| (offset, *anchor, broker.clone())));
+                search.probes.extend(ahead.map(|offset| Probe {
+                    offset,
+                    anchor: *anchor,
+                    broker: broker.clone(),
+                    is_for_copy: migrated == Some(offset),
+                }));
             }
-            skylark_core::sorted::sort_by(&mut search.probes, |a, b| a.0.cmp(&b.0));
+            skylark_core::sorted::sort_by(&mut search.probes, |a, b| a.offset.cmp(&b.offset));
         }
         // If retention has deleted the anchors, a broker that is gone is still the most likely predecessor.
         let predecessor =
             search.anchors.iter().find(|(broker, _)| !has_anchor && cx.sources[names.index].is_gone(broker));
-        match next.or(search.probes.last().map(|probe| probe.0)) {
+        match next.or(search.probes.last().map(|probe| probe.offset)) {
             Some(offset) => self.probe(cx, Search { offset, ..search }),
             None if predecessor.is_some_and(|(broker, _)| self.inherit_target(cx, broker)) => self.restart(Instant(0)),
             None => self.start_copying(search.at.offset, search.at.run),
