@@ -116,6 +116,7 @@ impl<S: Store> Broker<S> {
                 run
             } else {
                 (self.retention.deadline, self.retention.awaited) = (None, None);
+                self.tables.offsets.rewinds = None;
                 self.expect_losses(Vec::new());
                 let Some(mut plan) = self.log.planned_deletion() else { break };
                 self.end_recovery_periods(now);
@@ -147,8 +148,7 @@ impl<S: Store> Broker<S> {
 
     fn run_stage(&mut self, now: Now, run: &mut Run) -> Next {
         let is_due = self.retention.deadline.is_none_or(|at| at <= now.mono);
-        // The plan may delete what a topic's new retention keeps.
-        let is_outdated = !run.is_mirrored && run.retention_changes != self.tables.topics.retention_changes;
+        let is_outdated = self.is_outdated(run);
         match mem::replace(&mut run.stage, Stage::Starting) {
             Stage::Resolving
             | Stage::Planning(_)
@@ -243,6 +243,16 @@ impl<S: Store> Broker<S> {
                 Next::End
             }
         }
+    }
+
+    /// Returns whether a run may delete what a topic's new retention keeps, or what a group has claimed since the scan.
+    fn is_outdated(&mut self, run: &Run) -> bool {
+        let is_about_to_delete = matches!(
+            run.stage,
+            Stage::Renewing | Stage::Saving { .. } | Stage::Copying(_) | Stage::Deleting { has_started: false }
+        );
+        let has_new_retention = run.retention_changes != self.tables.topics.retention_changes;
+        !run.is_mirrored && (has_new_retention || is_about_to_delete && self.can_lose(run) && self.take_new_claims(run))
     }
 
     /// Records how far the groups have read before the deletion of `range` starts. Pulls and pops skip deleted records even

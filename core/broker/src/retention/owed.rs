@@ -3,10 +3,13 @@
 //! The search reads one entry of each queue with a backlog, however many groups the queue has. A topic can have millions
 //! of lite topics, so the search reads the topic's oldest records instead, until one of them is owed.
 
+use core::mem;
+
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::ordered::OrdMap;
 use skylark_core::prelude::*;
 use skylark_core::record::Record;
+use skylark_core::wire::light::LiteTopic;
 use skylark_store::Store;
 use skylark_store::consume_queue::TopicKey;
 
@@ -80,6 +83,37 @@ impl<S: Store> Broker<S> {
                 }
             }
         }
+    }
+
+    /// Returns whether a group has started, or moved back, at a message that the run is about to delete as not owed.
+    pub(super) fn take_new_claims(&mut self, run: &Run) -> bool {
+        let rewinds = self.tables.offsets.rewinds.as_mut().map(mem::take).unwrap_or_default();
+        let mut pairs = rewinds.iter().flat_map(|(group, names)| names.iter().map(move |name| (group, name)));
+        pairs.any(|(group, name)| match LiteTopic::from_queue(name) {
+            Some(lite) => {
+                self.is_overlooked(run, &claim_of(group, lite.parent, false), &Source::Light((**name).into()))
+            }
+            None => {
+                let claim = claim_of(group, name, false);
+                self.held_queues(name).iter().any(|(source, _)| self.is_overlooked(run, &claim, source))
+            }
+        })
+    }
+
+    /// Returns whether a run would delete the first message of a claim in a queue, although no setting lets it.
+    fn is_overlooked(&self, run: &Run, claim: &Claim, source: &Source) -> bool {
+        let topic = &claim.topic;
+        let from = self.claim_start(claim, source);
+        let is_known = run.owed.offsets.get(source).is_some_and(|known| *known <= from);
+        if is_known || !self.is_owed_group(&claim.group) || !self.can_be_owed(topic) || self.can_evict(claim) {
+            return false;
+        }
+        // The next run can wait for the load.
+        let Ok(first) = self.first_intact_from(source, from) else { return true };
+        let droppable = run.droppable.max(run.expired.get(topic).copied().unwrap_or_default());
+        let share = run.shares.get(topic).filter(|share| !share.is_owed_only || self.has_lite_topics(topic));
+        let survivors = share.map_or(NOTHING, |share| share.floor).min(run.limit.max(run.old_start));
+        first.is_some_and(|(_, unit)| (droppable..survivors).contains(&unit.at))
     }
 
     /// Runs one step of the search. Returns `Ok` when it is complete.

@@ -98,6 +98,7 @@ impl<S: Store> Broker<S> {
             WhenLogFull::Refuse => LogPos(0),
         };
         let is_measuring = plan.target().max(plan.needed_to_send) > self.log.start() || self.is_measurement_due();
+        self.tables.offsets.rewinds = Some(OrdMap::new());
         Run {
             is_mirrored,
             is_measuring,

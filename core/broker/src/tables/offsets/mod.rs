@@ -67,6 +67,8 @@ pub struct ConsumerOffsets {
     pub changes: ChangeSet<GroupQueue>,
     /// The (group, topic) pairs whose lag may have changed since [`Self::take_touched`]. `None` stands for all pairs.
     touched: Option<GroupTopics>,
+    /// The topics and light queues in which each group has started or moved back. Recorded only during a retention run.
+    pub rewinds: Option<GroupTopics>,
     /// The log must be flushed up to this position before the table is persisted.
     pub required_flush_pos: LogPos,
     dirty: bool,
@@ -138,6 +140,9 @@ impl ConsumerOffsets {
 
     /// Commits a consumer offset in a light queue. The caller must check the limit, and then measure the lag.
     pub fn commit_light(&mut self, group: &str, queue: &str, offset: QueueOffset) {
+        if self.rewinds.is_some() && self.light.get(group, queue).is_none_or(|old| old.offset > offset) {
+            touch(&mut self.rewinds, group, queue);
+        }
         if self.light.set(group, queue, offset) {
             self.dirty = true;
             self.light_changes.mark(|| (group.into(), queue.into()));
@@ -346,6 +351,9 @@ impl ConsumerOffsets {
         };
         let old = queue_offsets.insert(queue_id, offset);
         self.count.1 += usize::from(old.is_none());
+        if old.is_none_or(|old| old > offset) {
+            touch(&mut self.rewinds, group, topic);
+        }
         if old != Some(offset) {
             self.dirty = true;
             touch(&mut self.touched, group, topic);
