@@ -30,6 +30,9 @@ pub struct RaftMeta {
     pub lacks_tables: bool,
     /// The members of the Raft group.
     pub members: Vec<RaftMember>,
+    /// The term and index of the entry up to which `members` includes every membership change. A restarted node applies
+    /// the entries after its checkpoint again, and must not pass through the earlier member lists.
+    pub members_entry: (u64, u64),
     /// The next offset of each queue that has no messages in this node's log. Retention deleted those messages before
     /// the node copied the log from a peer, so recovery cannot derive these offsets from the log.
     pub empty_queues: Vec<EmptyQueue>,
@@ -109,6 +112,8 @@ members!(RaftMeta, Self::default(), {
     has_lost_log = "lostLog",
     lacks_tables = "lacksTables",
     members = "members",
+    members_entry.0 = "membersTerm",
+    members_entry.1 = "membersIndex",
     empty_queues = "emptied",
     tables_in_log = "tablesInLog",
     tables_outdated = "tablesOutdated",

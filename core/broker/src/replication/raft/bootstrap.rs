@@ -380,20 +380,27 @@ impl<S: Store> RaftContext<'_, S> {
             return Admission::Accepted;
         }
         let from = message.from;
+        let snapshot_entry = (message.snapshot.metadata.term, message.snapshot.metadata.index);
         if message.msg_type == MessageType::MsgSnapshot {
-            let metadata = &message.snapshot.metadata;
             // Copying the leader's log may reset the local log, so this node could lose entries that it has
             // acknowledged. Raise `min_vote_entry`, so that the node does not vote for a candidate that lacks those
             // entries.
-            node.meta.min_vote_entry = node.meta.min_vote_entry.max((metadata.term, metadata.index));
+            node.meta.min_vote_entry = node.meta.min_vote_entry.max(snapshot_entry);
             node.deferred_message = Some(message);
         }
         // A catch-up copies raw log bytes and does not apply the table changes in them, so this node needs a snapshot.
         (node.meta.lacks_tables, node.table_sync) = (true, TableSync::Idle);
         self.writer.mark_changed(Table::Replica);
         let members = RaftMeta::decode(membership).map(|table| table.members).unwrap_or_default();
-        node.state =
-            NodeState::CatchingUp(CatchUp { from, target, next, retry_at: now, last_received_at: now, members });
+        node.state = NodeState::CatchingUp(CatchUp {
+            from,
+            target,
+            next,
+            retry_at: now,
+            last_received_at: now,
+            members,
+            members_entry: snapshot_entry,
+        });
         self.forget_locks();
         self.probe_peers();
         Admission::Accepted
@@ -479,10 +486,12 @@ impl<S: Store> RaftContext<'_, S> {
         }
         if next >= catch_up.target {
             let members = core::mem::take(&mut catch_up.members);
+            let members_entry = catch_up.members_entry;
             node.state = NodeState::Recovering;
             if !members.is_empty() {
                 node.peers.set(&members, node.id, now.mono);
                 node.meta.members = members;
+                node.meta.members_entry = members_entry;
                 self.writer.mark_changed(Table::Replica);
             }
         }

@@ -129,7 +129,7 @@ impl RaftNode {
 }
 
 impl<S: Store> RaftContext<'_, S> {
-    /// If the frame comes from this node's leader, takes the group's ID from it and notes that this node is a member.
+    /// If the frame comes from this node's leader, takes the group's ID from it, connects to it, and notes that this node is a member.
     pub(super) fn learn_from_leader(&mut self, origin: &Origin<'_>, payload: &RaftPayload<'_>) {
         let node = &mut *self.node;
         let is_from_leader = match (&node.state, payload) {
@@ -142,6 +142,13 @@ impl<S: Store> RaftContext<'_, S> {
         };
         if is_from_leader {
             node.identity.is_removed = false;
+            // A leader that joined during this node's absence needs a response before it sends the entry that added it.
+            if !node.peers.0.contains_key(&origin.id)
+                && let Some(leader) = self.config.raft.members.iter().find(|(id, _)| *id == origin.id)
+            {
+                let members = [&node.meta.members[..], &[leader.into()]].concat();
+                node.peers.set(&members, node.id, self.now.mono);
+            }
             if node.meta.group_id == 0 && origin.group_id != 0 {
                 node.meta.group_id = origin.group_id;
                 self.writer.mark_changed(Table::Replica);

@@ -71,6 +71,8 @@ pub struct CatchUp {
     pub last_received_at: Instant,
     /// The Raft group's members as of log position `target`. Empty if the peer did not send them.
     pub members: Vec<RaftMember>,
+    /// The term and index of the entry that ends at `target`, if the peer sent `members`.
+    pub members_entry: (u64, u64),
 }
 
 /// A `Ready` whose entries or hard state are not yet durable. Its messages are sent once they are.
@@ -535,6 +537,10 @@ impl RaftNode {
         let mut changes = Vec::new();
         let own = committed.iter().filter(|entry| !is_inherited(entry, self.meta.term));
         for entry in own.filter(|entry| entry.entry_type != EntryType::EntryNormal) {
+            if (entry.term, entry.index) <= self.meta.members_entry {
+                continue;
+            }
+            self.meta.members_entry = (entry.term, entry.index);
             let change = decode_conf_change(&entry.data);
             // Raft rejects a change that has no effect, which is harmless.
             if let Ok(mut state) = raw.apply_conf_change(&change) {
