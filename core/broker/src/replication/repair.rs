@@ -115,14 +115,15 @@ impl<S: Store> Broker<S> {
         let Some((at, last_peer_id)) = retry.or_else(next) else { return };
         let Some(node) = &mut self.replication.raft else { return };
         let next = node.peers.0.iter().find(|(id, peer)| **id > last_peer_id && matches!(peer.state, LinkState::Up(_)));
-        if let Some(id) = next.map(|(id, _)| *id) {
+        if let Some((id, is_current)) = next.map(|(id, peer)| (*id, peer.is_current)) {
             let frame = node.encode_frame(RaftPayload::FetchLog(at));
             node.peers.enqueue_control(id, frame);
             node.repair_request = Some(RepairRequest {
                 unanswered: unanswered + 1,
                 at,
                 peer_id: id,
-                deadline: now.mono.plus_ms(PEER_TIMEOUT_MS),
+                // A peer that is catching up may never respond, and a late response still counts.
+                deadline: now.mono.plus_ms(if is_current { PEER_TIMEOUT_MS } else { RETRY_MS }),
             });
             return self.send_to_peers();
         }
