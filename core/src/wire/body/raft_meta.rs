@@ -172,6 +172,7 @@ mod tests {
             min_vote_entry: (6, 900),
             has_lost_log: true,
             lacks_tables: true,
+            members_entry: (5, 800),
             members,
             empty_queues,
             keeps_records: true,

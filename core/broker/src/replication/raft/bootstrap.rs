@@ -17,7 +17,7 @@ use super::context::RaftContext;
 use super::node::{CatchUp, NodeState};
 use super::storage::{EntryMeta, RaftStorage};
 use super::table_sync::TableSync;
-use crate::log::Watermark;
+use crate::log::{AppendError, Watermark};
 use crate::raft_frame::{NodeStatus, RaftPayload};
 use skylark_core::config::raft::member_name;
 use skylark_core::ids::LogPos;
@@ -477,6 +477,10 @@ impl<S: Store> RaftContext<'_, S> {
         } else if next == end {
             let rest = log.get((end.0 - at.0) as usize..).unwrap_or_default();
             next = self.append_catch_up_data(rest);
+            // Otherwise this node would download the same chunk until its next segment is ready.
+            if next == at && matches!(self.log.check_capacity(rest.len()), Err(AppendError::Preallocating)) {
+                return Admission::WouldBlock;
+            }
         }
         let node = &mut *self.node;
         let NodeState::CatchingUp(catch_up) = &mut node.state else { return Admission::Accepted };

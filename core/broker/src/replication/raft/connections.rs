@@ -299,7 +299,11 @@ pub fn restore_empty_queues(queues: &mut ConsumeQueues, light: &mut LightQueues,
 fn read_chunk<S: Store, A>(log: &Log<S, A>, at: LogPos, end: LogPos) -> Result<Vec<u8>, LogPos> {
     /// Default chunk size and maximum record size, in bytes.
     const SIZES: (u64, u64) = (1 << 20, 17 << 20);
-    let header = read_range(log, at, LogPos(end.0.min(at.0 + 4)))?;
+    let header = read_range(log, at, end.min(at.plus(FILLER_LEN)))?;
+    if header.get(4..) == Some(&FILLER_MAGIC.to_be_bytes()) {
+        // The peer does not store the padding.
+        return Ok(header);
+    }
     let size = header.first_chunk().map_or(0, |size| u64::from(u32::from_be_bytes(*size)));
     let segment = log.segment_size();
     let rest = segment - at.0 % segment;
