@@ -89,14 +89,12 @@ impl<S: Store> Broker<S> {
     pub(super) fn take_new_claims(&mut self, run: &Run) -> bool {
         let rewinds = self.tables.offsets.rewinds.as_mut().map(mem::take).unwrap_or_default();
         let mut pairs = rewinds.iter().flat_map(|(group, names)| names.iter().map(move |name| (group, name)));
-        pairs.any(|(group, name)| match LiteTopic::from_queue(name) {
-            Some(lite) => {
-                self.is_overlooked(run, &claim_of(group, lite.parent, false), &Source::Light((**name).into()))
+        pairs.any(|(group, name)| {
+            if let Some(lite) = LiteTopic::from_queue(name) {
+                return self.is_overlooked(run, &claim_of(group, lite.parent, false), &Source::Light((**name).into()));
             }
-            None => {
-                let claim = claim_of(group, name, false);
-                self.held_queues(name).iter().any(|(source, _)| self.is_overlooked(run, &claim, source))
-            }
+            let claim = claim_of(group, name, false);
+            self.held_queues(name).iter().any(|(source, _)| self.is_overlooked(run, &claim, source))
         })
     }
 
