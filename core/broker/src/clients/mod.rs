@@ -10,6 +10,7 @@ mod identity;
 pub mod locks;
 pub mod quotas;
 pub mod readers;
+pub mod rebalances;
 mod replies;
 pub mod subject_requests;
 pub mod subjects;
@@ -37,6 +38,7 @@ pub struct Clients {
     /// The principal of each authenticated connection.
     pub principals: OrdMap<ConnId, Principal>,
     pub groups: ConnectedGroups,
+    pub rebalances: rebalances::Rebalances,
     pub filters: FilterCache,
     pub readers: readers::Readers,
     pub claims: QueueClaims,

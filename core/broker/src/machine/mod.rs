@@ -297,7 +297,6 @@ impl<S: Store> Broker<S> {
             out: VecDeque::new(),
         };
         broker.restore_catalog(&saved.catalog, saved.is_outdated);
-        broker.publish_access_control();
         if broker.tables.access.users().len() != saved_user_count {
             broker.writer.mark_changed(Table::Users);
         }
@@ -324,6 +323,7 @@ impl<S: Store> Broker<S> {
         broker.record_synced_offsets();
         broker.sync_table_versions();
         broker.init_raft();
+        broker.publish_access_control();
         broker.reset_edge_contacts();
         #[cfg(feature = "raft")]
         if saved.is_outdated {
@@ -582,6 +582,7 @@ impl<S: Store> Machine for Broker<S> {
         }
         self.resume_repair_waiters(now);
         self.expire_forwarded(now);
+        self.notify_paused_groups();
         if self.scan_at <= now.mono {
             self.scan_at = now.mono.plus_ms(SCAN_MS);
             self.expire_locks();
@@ -664,6 +665,7 @@ impl<S: Store> Machine for Broker<S> {
             self.retention.deadline,
             self.parked.pulls.next_deadline(),
             self.parked.pops.next_deadline(),
+            self.clients.rebalances.deadline(),
             self.lite.next_deadline(),
             self.lanes.deadline(),
             self.edges.sweep_at,

@@ -17,7 +17,7 @@ use skylark_core::wire::request::Request;
 use skylark_core::wire::types::{ConsumerData, Heartbeat, Subscription};
 use skylark_store::Store;
 
-use crate::clients::groups::{BROADCASTING, GroupChange};
+use crate::clients::groups::{BROADCASTING, ConsumerGroup};
 use crate::tables::subscription_groups::check_group_name;
 use crate::tables::topics::RETRY;
 use crate::{Broker, HandlerResult};
@@ -131,23 +131,39 @@ impl<S: Store> Broker<S> {
         ))
     }
 
-    /// Notifies the members of each changed consumer group so that they rebalance. The request is one-way, as official
-    /// clients expect.
-    pub(crate) fn notify_group_changes(&mut self, changed: Vec<GroupChange>) {
-        for (group, members) in changed {
+    /// Applies the changes of consumer groups, and notifies their members now or after the current pause.
+    pub(crate) fn notify_group_changes(&mut self, changed: Vec<String>) {
+        for group in changed {
             // A group's lag covers only the topics that its members subscribe to.
             self.tables.offsets.touch_group(&group);
             self.update_readers(&group, None);
-            // A member that has left may have owned queues.
-            if self.may_have_owners(&group) {
-                self.wake_group_pops(&group, false);
-            }
-            if self.tables.groups.get(&group).is_some_and(|config| !config.notify) {
-                continue;
-            }
-            for conn in members {
-                self.send_oneway(conn, &Request::NotifyConsumerIds { group: &group, topic: None });
-            }
+            self.request_rebalance(&group);
+        }
+    }
+
+    /// Notifies the groups that changed during their pauses.
+    pub(crate) fn notify_paused_groups(&mut self) {
+        while let Some(group) = self.clients.rebalances.take_due(self.now.mono) {
+            self.request_rebalance(&group);
+        }
+    }
+
+    /// Makes a group's members rebalance. The request is one-way, as official clients expect.
+    fn request_rebalance(&mut self, group: &str) {
+        let count = self.clients.groups.consumers(group).map_or(0, ConsumerGroup::member_count);
+        if !self.clients.rebalances.on_changed(self.now.mono, group, count) {
+            return;
+        }
+        // A member that has left may have owned queues.
+        if self.may_have_owners(group) {
+            self.wake_group_pops(group, false);
+        }
+        if self.tables.groups.get(group).is_some_and(|config| !config.notify) {
+            return;
+        }
+        let members = self.clients.groups.consumers(group).into_iter().flat_map(ConsumerGroup::members);
+        for conn in members.map(|(conn, _)| conn).collect::<Vec<_>>() {
+            self.send_oneway(conn, &Request::NotifyConsumerIds { group, topic: None });
         }
     }
 }

@@ -36,6 +36,8 @@ use skylark_core::wire::types::{Heartbeat, Subscription};
 
 /// Time without a heartbeat after which a member is removed, in milliseconds. Java: `CHANNEL_EXPIRED_TIMEOUT`.
 const EXPIRY_MS: u64 = 120_000;
+/// Maximum number of members that divide the queues of a consumer group between them.
+const MAX_MEMBERS: usize = 4096;
 /// The message model in which every consumer of a group reads every queue.
 pub const BROADCASTING: &str = "BROADCASTING";
 
@@ -112,6 +114,10 @@ impl ConsumerGroup {
         (&self.consume_type, &self.consume_from)
     }
 
+    pub fn member_count(&self) -> usize {
+        self.members.len()
+    }
+
     pub fn members(&self) -> impl Iterator<Item = (ConnId, &Member)> {
         self.members.iter().map(|(conn, member)| (*conn, member))
     }
@@ -143,9 +149,6 @@ impl ConsumerGroup {
 /// A callback that compiles a subscription's filter.
 pub type CompileFilter<'c> = dyn FnMut(&Subscription) -> Option<Filter> + 'c;
 
-/// A consumer group that changed, and the connections to notify.
-pub type GroupChange = (String, Vec<ConnId>);
-
 /// All producer and consumer groups that have connected members.
 #[derive(Debug, Default)]
 pub struct ConnectedGroups {
@@ -174,6 +177,17 @@ impl ConnectedGroups {
         heartbeat: &Heartbeat,
         max: usize,
     ) -> Result<(), Refusal> {
+        for data in heartbeat.consumers.iter().filter(|data| data.message_model != BROADCASTING) {
+            let is_full =
+                |group: &ConsumerGroup| group.members.len() >= MAX_MEMBERS && !group.members.contains_key(&conn);
+            if self.consumers.get(&data.group).is_some_and(is_full) {
+                let remark = format!(
+                    "consumer group [{}] has the maximum of {MAX_MEMBERS} members; run fewer consumers with a higher concurrency",
+                    data.group
+                );
+                return Err(Refusal::new(Code::SYSTEM_BUSY, remark));
+            }
+        }
         for data in heartbeat.consumers.iter().filter(|_| !heartbeat.without_sub) {
             if self.consumers.get(&data.group).is_some_and(|group| group.exceeds_profiles(conn, data)) {
                 let remark = format!(
@@ -194,7 +208,7 @@ impl ConnectedGroups {
         (conn, principal): (ConnId, &Principal),
         heartbeat: &Heartbeat,
         compile: &mut CompileFilter<'_>,
-    ) -> (Vec<GroupChange>, bool) {
+    ) -> (Vec<String>, bool) {
         self.budget.charge(conn, principal, self.memory_delta(conn, heartbeat));
         let mut sub_changed = heartbeat.fingerprint == 0;
         let (client_id, language) = (heartbeat.client_id.clone(), heartbeat.language.clone());
@@ -229,7 +243,7 @@ impl ConnectedGroups {
             let replaced = group.members.insert(conn, Member { profile, ..member() });
             let joined = replaced.is_none_or(|old| old.client_id != heartbeat.client_id);
             if (joined || profile != old) && !group.broadcasting {
-                changed.push(group_change(&data.group, group));
+                changed.push(data.group.clone());
             }
         }
         (changed, sub_changed)
@@ -308,7 +322,7 @@ impl ConnectedGroups {
 
     /// Removes a connection from the given producer group and consumer group. Returns the consumer group if its
     /// remaining members must be notified of the change.
-    pub fn unregister(&mut self, conn: ConnId, producer: Option<&str>, consumer: Option<&str>) -> Vec<GroupChange> {
+    pub fn unregister(&mut self, conn: ConnId, producer: Option<&str>, consumer: Option<&str>) -> Vec<String> {
         if let Some(name) = producer {
             self.remove_producer(name, conn);
         }
@@ -316,8 +330,8 @@ impl ConnectedGroups {
     }
 
     /// Removes all members on a closed connection. Returns the groups to notify. The work grows neither with the number
-    /// of other groups nor with the number of members in a broadcast or producer group.
-    pub fn on_closed(&mut self, conn: ConnId) -> Vec<GroupChange> {
+    /// of other groups nor with the number of members.
+    pub fn on_closed(&mut self, conn: ConnId) -> Vec<String> {
         self.refused.remove(&conn);
         let mut changed = Vec::new();
         while let Some(key) = self.joined.range((conn, String::new())..).next().filter(|key| key.0 == conn).cloned() {
@@ -331,7 +345,7 @@ impl ConnectedGroups {
     }
 
     /// Removes the members whose heartbeat timed out. Returns the groups to notify.
-    pub fn expire(&mut self, now: Instant) -> Vec<GroupChange> {
+    pub fn expire(&mut self, now: Instant) -> Vec<String> {
         let is_expired = |member: &Member| member.idle_ms(now) > EXPIRY_MS;
         let mut expired = Vec::new();
         for (name, members) in &self.producers {
@@ -388,7 +402,7 @@ impl ConnectedGroups {
     }
 
     /// Removes the selected members of each consumer group. Returns the groups to notify.
-    fn drop_consumers(&mut self, is_selected: impl Fn(&Member) -> bool) -> Vec<GroupChange> {
+    fn drop_consumers(&mut self, is_selected: impl Fn(&Member) -> bool) -> Vec<String> {
         let mut changed = Vec::new();
         self.consumers.retain(|name, group| {
             let conns: Vec<ConnId> = group.members().filter(|(_, it)| is_selected(it)).map(|(conn, _)| conn).collect();
@@ -396,7 +410,7 @@ impl ConnectedGroups {
                 group.remove(*conn);
             }
             if !(conns.is_empty() || group.members.is_empty() || group.broadcasting) {
-                changed.push(group_change(name, group));
+                changed.push(name.clone());
             }
             !group.members.is_empty()
         });
@@ -413,24 +427,26 @@ impl ConnectedGroups {
     }
 
     fn remove_producer(&mut self, name: &str, conn: ConnId) {
-        let removed = self.take_producer(name, conn);
-        let mut others = self.producers.values().filter_map(|members| members.get(&conn));
-        if let Some(removed) = removed.filter(|removed| !others.any(|member| member.client_id == removed.client_id)) {
+        let Some(removed) = self.take_producer(name, conn) else { return };
+        if self.consumers.get(name).is_none_or(|group| !group.members.contains_key(&conn)) {
+            self.joined.remove(&(conn, name.into()));
+        }
+        let joined = self.joined.range((conn, String::new())..).take_while(|(other, _)| *other == conn);
+        let mut others = joined.filter_map(|(_, name)| self.producers.get(name)?.get(&conn));
+        let is_last = !others.any(|member| member.client_id == removed.client_id);
+        drop(others);
+        if is_last {
             self.clients.leave(&removed.client_id, conn);
         }
     }
 
-    fn remove_consumer(&mut self, name: &str, conn: ConnId) -> Option<GroupChange> {
+    fn remove_consumer(&mut self, name: &str, conn: ConnId) -> Option<String> {
         let group = self.consumers.get_mut(name)?;
         group.remove(conn).then_some(())?;
         if group.members.is_empty() {
             self.consumers.remove(name);
             return None;
         }
-        (!group.broadcasting).then(|| group_change(name, group))
+        (!group.broadcasting).then(|| name.into())
     }
-}
-
-fn group_change(name: &str, group: &ConsumerGroup) -> GroupChange {
-    (name.into(), group.members.keys().copied().collect())
 }

@@ -23,7 +23,7 @@ fn consumer_heartbeat(id: &str, topics: &[(&str, i64)]) -> Heartbeat {
     }
 }
 
-fn apply(groups: &mut ConnectedGroups, conn: u64, heartbeat: &Heartbeat) -> (Vec<GroupChange>, bool) {
+fn apply(groups: &mut ConnectedGroups, conn: u64, heartbeat: &Heartbeat) -> (Vec<String>, bool) {
     groups.apply_heartbeat(Instant(0), (ConnId(conn), &Principal::Anonymous), heartbeat, &mut |_| Some(Filter::All))
 }
 
@@ -31,13 +31,26 @@ fn apply(groups: &mut ConnectedGroups, conn: u64, heartbeat: &Heartbeat) -> (Vec
 fn members_are_notified_of_joins_but_not_of_version_changes() {
     let mut groups = ConnectedGroups::default();
     assert_eq!(apply(&mut groups, 1, &consumer_heartbeat("a", &[("T", 1)])).0.len(), 1);
-    let both = [("G".into(), vec![ConnId(1), ConnId(2)])];
-    assert_eq!(apply(&mut groups, 2, &consumer_heartbeat("b", &[("T", 1)])).0, both);
+    assert_eq!(apply(&mut groups, 2, &consumer_heartbeat("b", &[("T", 1)])).0, ["G"]);
     assert!(apply(&mut groups, 1, &consumer_heartbeat("a", &[("T", 2)])).0.is_empty());
     assert_eq!(groups.consumers("G").map(ConsumerGroup::client_ids), Some(vec!["a".into(), "b".into()]));
-    assert_eq!(groups.on_closed(ConnId(2)), [("G".into(), vec![ConnId(1)])]);
+    assert_eq!(groups.on_closed(ConnId(2)), ["G"]);
     assert!(groups.on_closed(ConnId(1)).is_empty());
     assert!(groups.consumers("G").is_none());
+}
+
+#[test]
+fn full_group_refuses_only_new_members() {
+    let mut groups = ConnectedGroups::default();
+    let heartbeat = consumer_heartbeat("a", &[("T", 1)]);
+    let mut join = |conn: usize| {
+        let conn = conn as u64;
+        let admitted = groups.check_capacity((ConnId(conn), &Principal::Anonymous), &heartbeat, usize::MAX);
+        admitted.map(|()| apply(&mut groups, conn, &heartbeat)).map_err(|refusal| refusal.remark)
+    };
+    assert!((0..MAX_MEMBERS).all(|conn| join(conn).is_ok()));
+    assert!(join(MAX_MEMBERS).is_err_and(|remark| remark.contains("maximum of 4096 members")));
+    assert!(join(0).is_ok());
 }
 
 #[test]
@@ -59,7 +72,7 @@ fn closing_a_connection_visits_only_its_own_groups() {
 
 #[test]
 fn conflict_clears_when_either_member_leaves() {
-    let leave_fns: [fn(&mut ConnectedGroups, ConnId) -> Vec<GroupChange>; 2] =
+    let leave_fns: [fn(&mut ConnectedGroups, ConnId) -> Vec<String>; 2] =
         [ConnectedGroups::on_closed, |groups, conn| groups.unregister(conn, None, Some("G"))];
     for (leave, conn) in leave_fns.into_iter().flat_map(|leave| [(leave, 1), (leave, 2)]) {
         let mut groups = ConnectedGroups::default();

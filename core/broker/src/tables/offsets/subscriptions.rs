@@ -40,14 +40,21 @@ impl Subscriptions {
 
     /// Removes the subscriptions of one group or of all, to one topic or to all.
     pub(super) fn remove(&mut self, group: Option<&str>, topic: Option<&str>) {
-        self.table.retain(|name, topics| {
-            if group.is_none_or(|group| group == name && group != READER_GROUP) {
-                self.count -= topics.len();
-                topics.retain(|name, _| topic.is_some_and(|topic| topic != name));
-                self.count += topics.len();
-            }
+        let mut retain = |topics: &mut OrdMap<String, SavedSubscription>| {
+            self.count -= topics.len();
+            topics.retain(|name, _| topic.is_some_and(|topic| topic != name));
+            self.count += topics.len();
             !topics.is_empty()
-        });
+        };
+        match group {
+            None => self.table.retain(|_, topics| retain(topics)),
+            Some(READER_GROUP) => {}
+            Some(group) => {
+                if self.table.get_mut(group).is_some_and(|topics| !retain(topics)) {
+                    self.table.remove(group);
+                }
+            }
+        }
     }
 }
 
