@@ -36,6 +36,7 @@ pub const MIN_RECORD_BYTES: usize = 91;
 pub(crate) const CRC_PROPERTY_LEN: usize = 20;
 /// The byte range, within an encoded record, of the physical offset field.
 pub const POSITION: core::ops::Range<usize> = 28..36;
+const BODY_CRC: core::ops::Range<usize> = 8..12;
 const CRC_NAME: &[u8; 9] = b"__CRC32#\x01";
 
 /// A well-formed record that borrows from its encoded bytes. [`Record::verify`] checks its checksums.
@@ -255,6 +256,23 @@ impl<'a> Record<'a> {
             return Err(RecordError::BodyCrc);
         }
         Ok(())
+    }
+
+    /// Returns a copy of the record whose body is all zeros, with matching checksums.
+    pub fn with_erased_body(&self) -> alloc::vec::Vec<u8> {
+        let mut bytes = self.bytes.to_vec();
+        let start = self.body.as_ptr().addr() - self.bytes.as_ptr().addr();
+        let body = &mut bytes[start..start + self.body.len()];
+        body.fill(0);
+        let body_crc = crc(body);
+        bytes[BODY_CRC].copy_from_slice(&body_crc.to_be_bytes());
+        if let Some((covered, tail)) = bytes.split_last_chunk_mut::<CRC_PROPERTY_LEN>()
+            && self.properties.len() >= CRC_PROPERTY_LEN
+            && tail.starts_with(CRC_NAME)
+        {
+            *tail = crc_property(crc(covered));
+        }
+        bytes
     }
 
     /// Returns the record size in bytes.

@@ -15,6 +15,7 @@ pub mod batch;
 pub mod compression;
 pub mod decode;
 pub mod delay;
+mod deletion;
 pub mod delivery;
 pub mod encode;
 pub mod failure;

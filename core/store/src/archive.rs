@@ -27,7 +27,10 @@
 use core::fmt;
 
 use skylark_core::ids::LogPos;
+use skylark_core::ordered::OrdMap;
 use skylark_core::prelude::*;
+use skylark_core::record::Record;
+use skylark_core::wire::body::OffsetTable;
 
 use super::consume_queue::{MAX_QUEUES, UNIT};
 use super::kept::PartId;
@@ -43,6 +46,8 @@ const LIGHT_VERSION: u32 = 2;
 const CLUSTER_VERSIONS: u32 = 2;
 /// Added to any version if the archive has kept records.
 const KEPT_VERSIONS: u32 = 4;
+/// The queue ID under which the table of deleted topics has the end of the log at a deletion.
+pub const DELETION_POSITION_ID: i32 = -1;
 /// Recommended size of a log section, in bytes.
 pub const SECTION_SIZE: usize = 1 << 20;
 /// Maximum size of a section that the reader accepts, in bytes. Larger than the largest record.
@@ -115,6 +120,46 @@ impl fmt::Display for ArchiveError {
 }
 
 impl core::error::Error for ArchiveError {}
+
+/// Erases the bodies of deleted messages in the records that an archive is about to get (SEC-4).
+#[derive(Debug, Default)]
+pub struct Eraser {
+    /// The end of the log at the deletion of each topic.
+    deleted_at: OrdMap<String, i64>,
+}
+
+impl Eraser {
+    /// Reads the deletions from the `tables` of the archive.
+    pub fn new(tables: &[(Table, Vec<u8>)]) -> Self {
+        let file = tables.iter().find(|(table, _)| *table == Table::DeletedTopics);
+        let deleted = file.and_then(|(_, bytes)| OffsetTable::decode(bytes).ok()).unwrap_or_default();
+        let ends = deleted.entries.into_iter().filter_map(|entry| {
+            let (_, end) = entry.queues.into_iter().find(|(id, _)| *id == DELETION_POSITION_ID)?;
+            Some((entry.topic, end))
+        });
+        Self { deleted_at: ends.collect() }
+    }
+
+    /// Returns the log section for the `records` at a position. Each record keeps its size and its properties, from which
+    /// an import rebuilds the queues.
+    pub fn log_section(&self, at: LogPos, mut records: &[u8]) -> Section {
+        let was_deleted_after =
+            |topic: &str, at: LogPos| self.deleted_at.get(topic).is_some_and(|end| (at.0 as i64) < *end);
+        let mut bytes = Vec::with_capacity(records.len());
+        while !self.deleted_at.is_empty()
+            && let Ok((record, rest)) = Record::parse(records)
+        {
+            if record.is_deleted(&was_deleted_after) {
+                bytes.extend(record.with_erased_body());
+            } else {
+                bytes.extend_from_slice(record.bytes);
+            }
+            records = rest;
+        }
+        bytes.extend_from_slice(records);
+        Section::Log(at, bytes)
+    }
+}
 
 /// Encodes an archive section by section.
 #[derive(Debug)]
@@ -473,6 +518,26 @@ mod tests {
         reader.finish()?;
         assert_eq!(reader.header(), Some(HEADER));
         Ok(sections)
+    }
+
+    #[test]
+    fn eraser_blanks_only_the_messages_before_a_deletion() {
+        let mut log = Vec::new();
+        let mut deleted_at = 0;
+        for topic in ["T", "U", "T"] {
+            deleted_at = log.len();
+            log.extend(sample(LogPos(log.len() as u64), topic, 0, 0, b"secret"));
+        }
+        let table = format!(r#"{{"offsetTable":{{"T@":{{"{DELETION_POSITION_ID}":{deleted_at}}}}}}}"#);
+        let eraser = Eraser::new(&[(Table::DeletedTopics, table.into_bytes())]);
+        let Section::Log(_, erased) = eraser.log_section(LogPos(0), &log) else { panic!("another section") };
+        let mut rest = &erased[..];
+        for expected in [&[0; 6], b"secret", b"secret"] {
+            let (record, next) = Record::parse(rest).expect("a record");
+            assert!(record.body == expected && record.verify().is_ok());
+            rest = next;
+        }
+        assert_eq!(erased.len(), log.len());
     }
 
     #[test]

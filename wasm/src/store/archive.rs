@@ -11,7 +11,7 @@ use js_sys::{Function, Math, Promise, Uint8Array};
 use skylark_core::ids::LogPos;
 use skylark_core::wire::body::losses::LossTable;
 use skylark_core::wire::body::{OffsetTable, TopicConfigTable};
-use skylark_store::archive::{ArchiveError, Header, RangeScan, Reader, Section, Writer, scan_range};
+use skylark_store::archive::{ArchiveError, Eraser, Header, RangeScan, Reader, Section, Writer, scan_range};
 use skylark_store::chunks::{StoreHeader, append_checksum, strip_checksum};
 use skylark_store::kept::{KeptWrite, PartId, part};
 use skylark_store::light::LightWrite;
@@ -70,6 +70,7 @@ pub(crate) async fn export(store: &PersistentStore, push: &Function) -> Result<(
         kept: store_header.kept,
     };
     let (mut writer, header) = Writer::new(&header, &tables);
+    let eraser = Eraser::new(&tables);
     push(&header).await?;
     for (table, bytes) in tables {
         push(&writer.section(&Section::Table(table, bytes))).await?;
@@ -100,7 +101,7 @@ pub(crate) async fn export(store: &PersistentStore, push: &Function) -> Result<(
             let bytes = &chunk[(at.0 - from.0) as usize..(end.0 - from.0) as usize];
             match scan_range(bytes, at, store_header.segment, true) {
                 RangeScan::Records(len) | RangeScan::SegmentEnd(len) => {
-                    push(&writer.section(&Section::Log(at, bytes[..len].to_vec()))).await?;
+                    push(&writer.section(&eraser.log_section(at, &bytes[..len]))).await?;
                     at = at.plus(len as u64);
                 }
                 // Corrupt ranges are left out of the archive.

@@ -55,6 +55,9 @@ impl<S: Store> Broker<S> {
         if skips {
             return self.skip_message(call, &queue, &record);
         }
+        if !queue.0.is_empty() && !self.is_readable(&record) {
+            return Err(missing());
+        }
         let mut found =
             if queue.0.is_empty() { self.inspect_deferred(&record, tags) } else { self.inspect(&queue, &record) };
         found.error.take_if(|error| error.is_empty() || self.subject_of(call.conn).is_some());
@@ -70,7 +73,7 @@ impl<S: Store> Broker<S> {
             (HALF_TOPIC, _) => (self.deferred.transactions.first_open_from(offset) == offset, None),
             _ => return Inspection::default(),
         };
-        let is_waiting = is_waiting && !self.is_for_deleted_topic(record);
+        let is_waiting = is_waiting && !self.is_deleted(record);
         Inspection { due_at, ..if is_waiting { MessageState::Waiting } else { MessageState::Passed }.into() }
     }
 

@@ -141,9 +141,7 @@ impl<S: Store> Broker<S> {
             ));
         };
         let record = match self.log.record_at(at) {
-            Ok(Some(slice))
-                if Record::parse(slice.as_ref()).is_ok_and(|(record, _)| !self.is_past_reserve_time(&record)) =>
-            {
+            Ok(Some(slice)) if Record::parse(slice.as_ref()).is_ok_and(|(record, _)| self.is_readable(&record)) => {
                 slice
             }
             Err(missing) if !direct.loaded || missing.is_kept() => {

@@ -70,7 +70,7 @@ impl<S: Store> Broker<S> {
                 let (caller, actions) = (self.conn_identity(call.conn), (Actions::GET, Actions::GET));
                 self.tables.access.permit_message(&caller, request::VIEW_MESSAGE_BY_ID, record.topic, actions)?;
                 self.check_group_topic(call, record.topic)?;
-                if self.is_past_reserve_time(&record) {
+                if !self.is_readable(&record) {
                     return Err(not_found());
                 }
                 Ok(Some(Reply::Messages(alloc::vec![slice])))

@@ -140,11 +140,11 @@ impl<S: Store> Broker<S> {
         if !self.tables.topics.has_reserve_times() && self.tables.deleted.len() == 0 {
             return;
         }
-        let mut records =
-            batch.slices.iter().filter_map(|slice| Record::parse(slice.as_ref()).ok()).map(|(record, _)| {
-                let is_deleted = self.tables.deleted.was_deleted_after(record.topic, record.position);
-                (is_deleted || self.is_past_reserve_time(&record), record.properties)
-            });
+        let mut records = batch
+            .slices
+            .iter()
+            .filter_map(|slice| Record::parse(slice.as_ref()).ok())
+            .map(|(record, _)| (!self.is_readable(&record), record.properties));
         let Some((is_gap, _)) = records.next() else { return };
         let change = records.enumerate().find(|(_, (is_withdrawn, _))| *is_withdrawn != is_gap);
         let end = change.and_then(|(index, (_, text))| Some((index + 1, properties::light_offset(text, name)?)));

@@ -372,6 +372,9 @@ impl<S: Store> Broker<S> {
             };
             if let Ok(batch) = &mut batch {
                 self.log.record_corruption(core::mem::take(&mut batch.corrupt));
+                if self.may_mix_deleted_topics(&pull.source) {
+                    batch.slices.retain(|slice| Record::parse(slice.as_ref()).is_ok_and(|it| self.is_readable(&it.0)));
+                }
             }
             match batch {
                 // Until the deletion has completed, a slave does not know whether its master has kept more.

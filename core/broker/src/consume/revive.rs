@@ -83,7 +83,7 @@ impl<S: Store> Broker<S> {
             let mut fate = Unclaimed::Moves;
             self.deliver_record(now, unit.at, unit.size, budget, |broker, record| {
                 let is_expected = (record.topic, record.queue_id, record.queue_offset) == (topic, *id as i32, offset);
-                let is_live = is_expected && !broker.is_past_reserve_time(record);
+                let is_live = is_expected && broker.is_readable(record);
                 if is_live && message.is_unclaimed() {
                     fate = broker.judge_unclaimed(group_queue, record);
                 }

@@ -98,7 +98,7 @@ impl<S: Store> Broker<S> {
             let remark = "cannot send the message back for retry: the message at the given offset does not belong to the topic named in the request";
             return Err(Refusal::new(Code::NO_PERMISSION, remark).into());
         }
-        if self.is_past_reserve_time(&record) {
+        if !self.is_readable(&record) {
             return Err(not_found());
         }
         let attempts = record.reconsume_times.saturating_add(1);

@@ -26,7 +26,7 @@ use skylark_store::{ReadResult, Store, is_valid_topic};
 
 use super::delay_levels::DelayProgress;
 use super::transaction::HALF_TOPIC;
-use super::{DeliveryPlan, HOLDING_TOPICS, RETRY_MS};
+use super::{DeliveryPlan, RETRY_MS};
 use crate::Broker;
 use crate::log::AppendResult;
 use crate::metrics::counters::{MessageKind, TopicEvent};
@@ -249,7 +249,7 @@ impl<S: Store> Broker<S> {
         plan: &DeliveryPlan,
     ) -> Result<Option<AppendResult>, PutError> {
         let get = |name| properties::get(record.properties, name);
-        if self.is_for_deleted_topic(record) {
+        if self.is_deleted(record) {
             return Ok(None);
         }
         let committed = record.topic == HALF_TOPIC && plan.topic.is_none();
@@ -317,11 +317,5 @@ impl<S: Store> Broker<S> {
             self.count_dead_letter(group, origin.map_or(record.topic, |(_, topic)| topic));
         }
         Ok(Some(stored))
-    }
-
-    /// Returns whether a record is a deferred message whose topic was deleted after it was stored.
-    pub(crate) fn is_for_deleted_topic(&self, record: &Record<'_>) -> bool {
-        let is_deleted = |topic| self.tables.deleted.was_deleted_after(topic, record.position);
-        HOLDING_TOPICS.contains(&record.topic) && properties::get(record.properties, REAL_TOPIC).is_some_and(is_deleted)
     }
 }

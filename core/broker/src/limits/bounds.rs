@@ -1,5 +1,5 @@
-//! Applies a topic's `reserve.time` to reads. Messages that are older stay in the log, but the queue's minimum offset
-//! moves past them. It does not move past a held message.
+//! Decides which stored messages are readable. Those of a deleted topic, and those older than their topic's `reserve.time`,
+//! stay in the log, but the queue's minimum offset moves past them. Age does not move it past a held message.
 
 use skylark_core::ids::{Call, QueueOffset};
 use skylark_core::prelude::*;
@@ -7,15 +7,34 @@ use skylark_core::record::Record;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::losses::LossCause;
 use skylark_core::wire::light::LiteTopic;
+use skylark_core::wire::names::{BROKER_ONLY, RETRY_PREFIX};
 use skylark_store::consume_queue::{CqUnit, OffsetRange, TopicKey};
 use skylark_store::light::LightState;
 use skylark_store::{CacheMiss, Store};
 
+use crate::consume::source::Source;
 use crate::{Broker, HandlerResult};
 
 impl<S: Store> Broker<S> {
+    /// Returns whether clients may read a record (SEC-4). Every read by position, and every read of a queue that mixes
+    /// topics, asks this. The bounds of any other queue exclude the same records.
+    pub(crate) fn is_readable(&self, record: &Record<'_>) -> bool {
+        !self.is_deleted(record) && !self.is_past_reserve_time(record)
+    }
+
+    pub(crate) fn is_deleted(&self, record: &Record<'_>) -> bool {
+        let deleted = &self.tables.deleted;
+        deleted.len() > 0 && record.is_deleted(&|topic, at| deleted.was_deleted_after(topic, at))
+    }
+
+    /// Returns whether a queue can hold retries or deferred messages of a deleted topic, which its bounds do not exclude.
+    pub(crate) fn may_mix_deleted_topics(&self, source: &Source) -> bool {
+        let is_mixed = |topic: &str| topic.starts_with(RETRY_PREFIX) || BROKER_ONLY.contains(&topic);
+        self.tables.deleted.len() > 0 && is_mixed(source.topic_name(self.log.queues()))
+    }
+
     /// Returns whether a record is older than its topic's `reserve.time` and not held.
-    pub(crate) fn is_past_reserve_time(&self, record: &Record<'_>) -> bool {
+    fn is_past_reserve_time(&self, record: &Record<'_>) -> bool {
         let topics = &self.tables.topics;
         let cutoff = topics.get(record.topic).and_then(|topic| topics.cutoff(topic.key, self.now.wall));
         cutoff.is_some_and(|cutoff| record.stored_at < cutoff) && !self.is_record_held(record)

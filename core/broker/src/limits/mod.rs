@@ -2,7 +2,7 @@
 //!
 //! | Module | Responsibility |
 //! |---|---|
-//! | `bounds` | the offsets that a topic's retention leaves |
+//! | `bounds` | the messages that a deletion or a topic's retention leaves readable |
 //! | `owed`, `holds` | the messages that the broker still owes, and to whom |
 //! | `claims` | whether a message that has blocked retention still does |
 //! | `backlogs` | warns of a topic's backlog, and refuses sends to that topic before it fills the store |

@@ -244,7 +244,7 @@ impl<S: Store> Broker<S> {
             if let Some(copy) = &query.copy {
                 return has_key && copy.matches(&record);
             }
-            has_key && (query.start..=query.end).contains(&record.stored_at) && !self.is_past_reserve_time(&record)
+            has_key && (query.start..=query.end).contains(&record.stored_at) && self.is_readable(&record)
         })
     }
 }

@@ -113,7 +113,7 @@ impl<S: Store> Broker<S> {
 
     /// Carries a deferred message forward, unless it is finished. `due` is the due time of a delay-level message.
     fn release_deferred(&mut self, now: Now, run: &mut Run, record: &Record<'_>, due: i64) -> Outcome {
-        if !self.is_slave() && self.is_for_deleted_topic(record) {
+        if !self.is_slave() && self.is_deleted(record) {
             return Outcome::Released;
         }
         let (timer, offset, wall) = (&self.deferred.timer, record.queue_offset as QueueOffset, now.wall.0);

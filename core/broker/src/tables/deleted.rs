@@ -26,7 +26,7 @@ use skylark_store::consume_queue::ConsumeQueues;
 pub const MAX_DELETED: usize = 100_000;
 /// A reserved key in `MinOffsets`. Its value is not a queue offset but the end position of the log when the topic was
 /// deleted.
-const LOG_END: i32 = -1;
+const LOG_END: i32 = skylark_store::archive::DELETION_POSITION_ID;
 
 /// The first offset that is not deleted, by queue id.
 type MinOffsets = OrdMap<i32, i64>;

@@ -8,6 +8,7 @@ mod config_pages;
 mod consumer_groups;
 mod dedup;
 mod deferred;
+mod deleted_topics;
 #[cfg(feature = "grpc")]
 mod delivery;
 mod erasure;

@@ -24,7 +24,7 @@ fn with_old_messages() -> World {
     world
 }
 
-fn pop(order: bool, invisible_ms: i64) -> Request<'static> {
+pub(super) fn pop(order: bool, invisible_ms: i64) -> Request<'static> {
     Request::Pop(Pop::Receive {
         group: "G",
         queue: queue("T"),
