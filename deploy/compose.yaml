@@ -104,6 +104,7 @@ services:
       - prometheus:/prometheus
       - ./monitoring:/etc/prometheus:ro
       - ./secrets/ca.pem:/etc/skylark/ca.pem:ro
+      - ./secrets/prometheus.password:/etc/skylark/prometheus.password:ro
 
 volumes:
   namesrv-0:

@@ -15,7 +15,7 @@ case $namespace in
 esac
 cd "$(dirname "$0")"
 if [ -e secrets ]; then
-  echo "$PWD/secrets already exists, and a cluster may depend on it; move it away to create new secrets" >&2
+  echo "$PWD/secrets already exists, and a cluster may depend on it; for a new certificate, run: skylark config renew $PWD/secrets" >&2
   exit 1
 fi
 
@@ -34,7 +34,7 @@ create_certificate() {
 }
 names="DNS:localhost,IP:127.0.0.1,DNS:namesrv-0,DNS:namesrv-1,DNS:broker-0,DNS:broker-1,DNS:broker-2"
 names="$names,DNS:*.namesrv.$namespace.svc,DNS:*.broker.$namespace.svc,DNS:front-door${2:+,DNS:$2}"
-create_certificate -days 3650 -subj "/CN=Skylark CA" -keyout ca.key -out ca.pem
+create_certificate -days 3650 -subj "/CN=Skylark CA" -keyout ca.key -out ca.pem -addext keyUsage=critical,keyCertSign,cRLSign
 create_certificate -days 825 -subj /CN=skylark -keyout server/server.key -out server/server.pem \
   -CA ca.pem -CAkey ca.key -addext basicConstraints=critical,CA:FALSE -addext "subjectAltName=$names"
 chmod 644 server/server.key
@@ -44,13 +44,14 @@ admin=$(openssl rand -hex 24)
 inner=$(openssl rand -hex 24)
 cat >server/security.conf <<END
 authenticationEnabled=true
-authorizationEnabled=true
 initAuthenticationUser={"username":"admin","password":"$admin"}
 innerClientAuthenticationCredentials={"accessKey":"inner","secretKey":"$inner"}
 tls.server.mode=enforcing
 tls.server.certPath=/etc/skylark/server.pem
 tls.server.keyPath=/etc/skylark/server.key
 END
+# The password of the user that Prometheus signs in as.
+openssl rand -hex 24 >prometheus.password
 cat >admin.env <<END
 ROCKETMQ_ACCESS_KEY=admin
 ROCKETMQ_SECRET_KEY=$admin

@@ -108,7 +108,7 @@ pub mod internal {
     pub mod tls {
         pub use crate::tls::{
             connector, explain_error, key_mismatch, parse_chain, parse_private_key, parse_roots, provider, read,
-            read_all, tls_error, to_tls_error,
+            read_all, system_roots, tls_error, to_tls_error,
         };
     }
 

@@ -37,12 +37,8 @@ pub struct Connector {
     source: Arc<Source>,
 }
 
-/// Loads the CA certificates to trust if the settings name none.
-type DefaultRoots = fn() -> Result<Vec<CertificateDer<'static>>, TlsError>;
-
 struct Source {
     settings: TlsClient,
-    default_roots: Option<DefaultRoots>,
     /// The files as they were last read, and the last valid configuration.
     loaded: Mutex<(Result<Files, TlsError>, Arc<ClientConfig>)>,
 }
@@ -51,14 +47,16 @@ struct Source {
 struct Files {
     /// The certificate, the key and the CAs.
     pem: [Vec<u8>; 3],
-    default_roots: Option<Vec<CertificateDer<'static>>>,
+    /// The system's CAs, if they verify the servers.
+    system_roots: Option<Vec<CertificateDer<'static>>>,
 }
 
 impl Files {
-    fn read(settings: &TlsClient, default_roots: Option<DefaultRoots>) -> Result<Self, TlsError> {
+    fn read(settings: &TlsClient) -> Result<Self, TlsError> {
         let key = if settings.cert.is_empty() { "" } else { &settings.key };
         let pem = read_all([&settings.cert, key, &settings.trust])?;
-        Ok(Self { pem, default_roots: default_roots.map(|load| load()).transpose()? })
+        let uses_system_roots = settings.verify && settings.trust.is_empty();
+        Ok(Self { pem, system_roots: uses_system_roots.then(system_roots).transpose()? })
     }
 
     fn config(&self, settings: &TlsClient) -> Result<Arc<ClientConfig>, TlsError> {
@@ -67,7 +65,7 @@ impl Files {
         let builder = builder.map_err(to_tls_error)?;
         let builder = if !settings.trust.is_empty() {
             builder.with_root_certificates(parse_roots(&settings.trust, trust)?)
-        } else if let Some(certificates) = &self.default_roots {
+        } else if let Some(certificates) = &self.system_roots {
             let mut roots = RootCertStore::empty();
             roots.add_parsable_certificates(certificates.iter().cloned());
             builder.with_root_certificates(roots)
@@ -92,40 +90,32 @@ impl fmt::Debug for Connector {
 impl Connector {
     /// Loads the files that `settings` specifies. Returns `None` if TLS is not enabled.
     ///
-    /// If no CA is configured and verification is not required, server certificates are not verified, as in Apache's
-    /// clients, and a warning is logged.
+    /// Without a CA file, the system's CAs verify the servers, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`.
     pub fn new(settings: &TlsClient) -> Result<Option<Self>, TlsError> {
-        if !settings.enable {
+        if !settings.is_enabled() {
             return Ok(None);
         }
-        if settings.trust.is_empty() {
-            if settings.verify {
-                return Err(TlsError(
-                    "server verification is enabled, but no CA is configured; set tls.client.trustCertPath to the CA's \
-                     PEM file"
-                        .into(),
-                ));
-            }
+        if settings.trust.is_empty() && !settings.verify {
             warn!(
                 "server certificates are not verified, so connections are open to man-in-the-middle attacks; specify a CA \
                  with tls.client.trustCertPath or --tls-ca"
             );
         }
-        connector(settings, None).map(Some)
+        connector(settings).map(Some)
     }
 
     /// Returns a connector that skips verification, for a server in the same process or one that is authenticated by
     /// other means.
     #[doc(hidden)]
     pub fn unverified() -> Result<Self, TlsError> {
-        connector(&TlsClient::default(), None)
+        connector(&TlsClient { verify: false, ..TlsClient::default() })
     }
 
     /// Returns the rustls configuration for the current files. If they are invalid, the previous one stays in use.
     #[doc(hidden)]
     pub fn rustls_config(&self) -> Arc<ClientConfig> {
-        let Source { settings, default_roots, loaded } = &*self.source;
-        let files = Files::read(settings, *default_roots);
+        let Source { settings, loaded } = &*self.source;
+        let files = Files::read(settings);
         let (previous, config) = &mut *loaded.lock().unwrap_or_else(PoisonError::into_inner);
         if files != *previous {
             match files.as_ref().map_err(Clone::clone).and_then(|files| files.config(settings)) {
@@ -151,12 +141,19 @@ impl Connector {
     }
 }
 
-/// Loads the files in `settings`. Without a CA file and `default_roots`, the connector does not verify servers.
-pub fn connector(settings: &TlsClient, default_roots: Option<DefaultRoots>) -> Result<Connector, TlsError> {
-    let files = Files::read(settings, default_roots)?;
+/// Loads the files in `settings`, whether or not they enable TLS.
+pub fn connector(settings: &TlsClient) -> Result<Connector, TlsError> {
+    let files = Files::read(settings)?;
     let config = files.config(settings)?;
     let loaded = Mutex::new((Ok(files), config));
-    Ok(Connector { source: Arc::new(Source { settings: settings.clone(), default_roots, loaded }) })
+    Ok(Connector { source: Arc::new(Source { settings: settings.clone(), loaded }) })
+}
+
+/// Returns the system's CA certificates.
+pub fn system_roots() -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let message = "this host has no root certificates; specify a CA file, install them, or set SSL_CERT_FILE";
+    let roots = rustls_native_certs::load_native_certs().certs;
+    if roots.is_empty() { Err(TlsError(message.into())) } else { Ok(roots) }
 }
 
 /// Returns the cryptography provider that all TLS sessions of this process share.
@@ -247,7 +244,7 @@ pub fn explain_error(error: io::Error) -> io::Error {
             "the peer uses a CA certificate as its own; give it a leaf certificate (basicConstraints CA:FALSE)"
         }
         Some(InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)) => {
-            "no trusted CA signed the peer's certificate; add its CA to this side's CA file"
+            "no trusted CA signed the peer's certificate; add its CA to this side's CA file (--tls-ca or tls.client.trustCertPath)"
         }
         Some(AlertReceived(Alert::UnknownCA | Alert::DecryptError)) => {
             "the peer does not trust this side's certificate; add its CA to the peer's CA file"

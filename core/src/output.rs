@@ -230,9 +230,6 @@ pub enum ServerEvent {
     },
     /// The users or policies changed. The driver must enforce the new state on all connections.
     AccessChanged(Arc<AccessControl>),
-    /// A NameServer that took its start for a first start has learned that the initial password had been changed before. It
-    /// deleted the users that were created meanwhile.
-    InitialPasswordOutdated { deleted_users: Vec<String> },
     /// This leader found that a peer lacks entries that the peer had acknowledged.
     RaftPeerLostEntries { peer: String },
     /// Retention deleted the oldest segments of the log (DUR-8).

@@ -25,6 +25,7 @@ use crate::wire::ha::{HAS_REPLICATION, ReplicationDecoder, ReplicationFrame};
 use crate::wire::reply::Refusal;
 use crate::wire::request::Request;
 use crate::wire::response::Response;
+use crate::wire::sign::ACCESS_KEY;
 
 /// A decoded frame.
 #[derive(Debug)]
@@ -149,13 +150,10 @@ impl Session {
         })
     }
 
-    /// Returns whether one of the authenticated frames must wait; see [`AccessControl::must_hold`].
+    /// Returns whether a frame is signed by the [`AccessControl::awaited_user`].
     pub fn must_hold(&self, buf: &[u8]) -> bool {
-        let Some(auth) = self.auth.as_ref().filter(|auth| auth.access.is_initial_user_unconfirmed()) else {
-            return false;
-        };
-        let mut requests = (0..auth.principals.len()).filter_map(|at| self.signer(at).zip(self.frames.get(at, buf)));
-        requests.any(|(principal, frame)| auth.access.must_hold(principal, frame.code()))
+        let Some(name) = self.auth.as_ref().and_then(|auth| auth.access.awaited_user()) else { return false };
+        self.refused_signatures(buf).any(|(frame, _)| frame.field(ACCESS_KEY) == Some(name.as_bytes()))
     }
 
     /// Returns the unverified token at which [`Self::authenticate`] has paused.

@@ -42,7 +42,8 @@ pub struct Setting<C: 'static> {
 /// "help";`.
 ///
 /// `kind` is `live` (can change at runtime), `fixed` (cannot) or `secret` (fixed and never displayed). The parser
-/// receives the value's text. The optional formatter receives the field's value.
+/// receives the value's text. The optional formatter receives the field's value. A setting whose default depends on
+/// another one names the method that returns its effective value instead: `=> method`.
 #[macro_export]
 macro_rules! settings {
     (@live) => { true };
@@ -50,9 +51,10 @@ macro_rules! settings {
     (@@secret) => { true };
     (@@$other:ident) => { false };
     (@show $value:expr) => { $value.to_string() };
+    (@show $value:expr => $effective:expr) => { $effective.to_string() };
     (@show $value:expr, $show:ident) => { $show(Clone::clone(&$value)) };
     ($(#[$doc:meta])* $name:ident: $config:ty;
-     $($(#[$when:meta])? $key:literal $flag:literal $live:ident $($field:ident).+ = $read:ident($($arg:expr),*) $(as $show:ident)?, $help:literal;)*) => {
+     $($(#[$when:meta])? $key:literal $flag:literal $live:ident $($field:ident).+ = $read:ident($($arg:expr),*) $(as $show:ident)? $(=> $($method:ident).+)?, $help:literal;)*) => {
         $(#[$doc])*
         pub const $name: &[$crate::settings::Setting<$config>] = &[$($(#[$when])? $crate::settings::Setting {
             key: $key,
@@ -60,7 +62,7 @@ macro_rules! settings {
             live: $crate::settings!(@$live),
             secret: $crate::settings!(@@$live),
             help: $help,
-            get: |config| $crate::settings!(@show config.$($field).+ $(, $show)?),
+            get: |config| $crate::settings!(@show config.$($field).+ $(, $show)? $(=> config.$($method).+())?),
             set: |config, text| $read(text $(, $arg)*).map(|value| config.$($field).+ = value),
         }),*];
     };
@@ -78,7 +80,7 @@ macro_rules! settings_with_tls {
             $($rows)*
             "tokenSecret" "-" secret auth.tokens.secret = token_secret(), "Shared secret that verifies HS256 tokens (JWTs), at least 32 bytes.";
             "tokenJwks" "" fixed auth.tokens.jwks = token_text(), "File or https URL of a JSON Web Key Set that verifies RS256, ES256 and EdDSA tokens.";
-            "tokenIssuer" "" fixed auth.tokens.issuer = token_text(), "Required value of a token's `iss` claim. If unset, any issuer is accepted.";
+            "tokenIssuer" "" fixed auth.tokens.issuer = token_text(), "Required value of a token's `iss` claim. tokenJwks needs it. With only tokenSecret and no issuer, any is accepted.";
             "tokenAudience" "" fixed auth.tokens.audience = token_text(), "Required value of a token's `aud` claim. If unset, tokens with an audience are refused.";
             "tokenRequiredClaims" "" fixed auth.tokens.required_claims = required_claims(), "Further claims that a token must have, as comma-separated rules such as `azp=web` or `is_anonymous!=true`.";
             "tokenSubjectClaims" "" fixed auth.tokens.subject_claims = subject_claims(), "Comma-separated claims that together identify a user, such as `tid,oid`.";
@@ -154,18 +156,36 @@ pub struct TlsServer {
 }
 
 /// TLS settings for connections to servers. The strings are paths of PEM files, and an empty path means unset.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsClient {
-    /// Whether to connect with TLS.
+    /// Whether to connect with TLS. A path in `trust` or `cert` implies it.
     pub enable: bool,
-    /// Whether to reject a server whose certificate is not signed by a CA in `trust`.
+    /// Whether to verify servers against the system's CAs if `trust` is unset. Default: true.
     pub verify: bool,
-    /// The CA certificates used to verify servers.
+    /// The CA certificates used to verify servers, whatever the value of `verify`.
     pub trust: String,
     /// The client certificate chain for mutual TLS.
     pub cert: String,
     /// The private key for `cert`.
     pub key: String,
+}
+
+impl Default for TlsClient {
+    fn default() -> Self {
+        Self { enable: false, verify: true, trust: String::new(), cert: String::new(), key: String::new() }
+    }
+}
+
+impl TlsClient {
+    /// Returns whether connections use TLS.
+    pub fn is_enabled(&self) -> bool {
+        self.enable || !self.trust.is_empty() || !self.cert.is_empty()
+    }
+}
+
+/// Parses the value of a setting that has no fixed default.
+pub fn explicit_boolean(text: &str) -> Result<Option<bool>, String> {
+    boolean(text).map(Some)
 }
 
 /// Parses `true` or `false`, ignoring case.

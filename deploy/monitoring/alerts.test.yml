@@ -15,7 +15,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: skylark-broker, instance: b0}
             exp_annotations:
-              summary: "Prometheus cannot scrape b0. Check the process and its certificate."
+              summary: "Prometheus cannot scrape b0. Check the process, its certificate and the credentials."
 
   - interval: 1m
     input_series:
@@ -403,3 +403,16 @@ tests:
           - exp_labels: {severity: warning, cluster: c, node_id: a}
             exp_annotations:
               summary: "a is read-only. `skylark status` has the command that allows writes."
+
+  - name: a certificate reaches its last 30 days
+    interval: 1m
+    input_series:
+      - {series: 'skylark_certificate_expiry_timestamp_seconds{instance="b0", kind="ca"}', values: "2592300x10"}
+    alert_rule_test:
+      - {alertname: SkylarkCertificateExpiring, eval_time: 4m, exp_alerts: []}
+      - alertname: SkylarkCertificateExpiring
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: b0, kind: ca}
+            exp_annotations:
+              summary: "The ca file of b0 expires within 30 days. Run `skylark config renew`."

@@ -7,7 +7,13 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Prometheus cannot scrape {{ $labels.instance }}. Check the process and its certificate."
+          summary: "Prometheus cannot scrape {{ $labels.instance }}. Check the process, its certificate and the credentials."
+
+      - alert: SkylarkCertificateExpiring
+        expr: skylark_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.kind }} file of {{ $labels.instance }} expires within 30 days. Run `skylark config renew`."
 
       - alert: SkylarkNoBrokerUp
         expr: absent(skylark_ready)

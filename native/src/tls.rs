@@ -1,11 +1,13 @@
 //! The server side of TLS, configured by [`TlsServer`]. The client side, [`Connector`], is in `skylark-client`.
 //!
 //! A server reloads its certificate files when they change. Existing connections are unaffected. If the new files are
-//! invalid, the server logs the error and keeps the previous certificate.
+//! invalid, or would lock out clients that the previous certificate serves, the server logs the error and keeps that one.
 //!
 //! Invariant (SEC-7): a server reads at most `MAX_HANDSHAKE_INPUT` bytes during a handshake, and the handshake has the
 //! same timeout as a new connection's first request.
 
+pub(crate) mod certificate;
+pub(crate) mod expiry;
 #[cfg(test)]
 mod tests;
 
@@ -22,12 +24,14 @@ use skylark_client::internal::tls::{
     to_tls_error,
 };
 pub use skylark_client::{Connector, TlsError};
-use skylark_core::settings::{ClientAuth, TlsMode, TlsServer};
+use skylark_core::settings::{ClientAuth, TlsClient, TlsMode, TlsServer};
 use tokio::io::{AsyncReadExt, join};
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio_rustls::LazyConfigAcceptor;
 use tracing::{info, warn};
 
+use self::expiry::Expiry;
 use crate::server::budget::frame_timeout;
 
 /// Maximum number of bytes that a client may send before its TLS handshake completes.
@@ -48,6 +52,16 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Acceptor {
     settings: TlsServer,
     config: RwLock<Arc<ServerConfig>>,
+    expiries: watch::Sender<Vec<Expiry>>,
+}
+
+/// The identity under which the other servers and the clients know a server.
+#[derive(Debug, Default)]
+pub(crate) struct OwnAddress {
+    /// The host names and IP addresses at which they reach it.
+    pub(crate) hosts: Vec<String>,
+    /// The server's own settings as a client, which the other servers presumably share.
+    pub(crate) client: TlsClient,
 }
 
 /// The contents of the certificate, key and CA files.
@@ -57,23 +71,36 @@ impl Acceptor {
     /// Loads the configured files and starts watching them for changes. Returns `None` if TLS is disabled. Must be
     /// called inside a tokio runtime.
     pub fn start(settings: &TlsServer) -> Result<Option<Arc<Self>>, TlsError> {
+        Self::start_at(settings, OwnAddress::default())
+    }
+
+    /// Like [`Self::start`], but refuses a later certificate that does not cover `own`.
+    pub(crate) fn start_at(settings: &TlsServer, own: OwnAddress) -> Result<Option<Arc<Self>>, TlsError> {
         if settings.mode == TlsMode::Disabled {
             return Ok(None);
         }
         let files = read_pem_files(settings);
         let config = RwLock::new(Arc::new(server_config(settings, &files)?));
-        let acceptor = Arc::new(Self { settings: settings.clone(), config });
-        if !settings.cert.is_empty() || !settings.trust.is_empty() {
-            tokio::spawn(watch(Arc::downgrade(&acceptor), files));
+        let in_use = files?;
+        let expiries = watch::Sender::new(expiry::list(settings, &in_use, &own.client));
+        let acceptor = Arc::new(Self { settings: settings.clone(), config, expiries });
+        expiry::log(&acceptor.expiries.borrow());
+        if !acceptor.expiries.borrow().is_empty() {
+            tokio::spawn(watch_files(Arc::downgrade(&acceptor), Reloader { own, in_use, refusal: None }));
         }
         Ok(Some(acceptor))
+    }
+
+    /// Returns the expiries of the certificates in use. The value changes with a certificate, and once a day.
+    pub(crate) fn expiries(&self) -> watch::Receiver<Vec<Expiry>> {
+        self.expiries.subscribe()
     }
 
     /// Creates an acceptor with a generated certificate that does not ask clients for theirs.
     pub(crate) fn self_signed() -> Result<Self, TlsError> {
         let settings = TlsServer { client_auth: ClientAuth::None, ..TlsServer::default() };
         let config = RwLock::new(Arc::new(server_config(&settings, &read_pem_files(&settings))?));
-        Ok(Self { settings, config })
+        Ok(Self { settings, config, expiries: watch::Sender::default() })
     }
 
     /// Returns whether plaintext connections are rejected.
@@ -107,26 +134,57 @@ fn requires_http2(hello: &ClientHello<'_>) -> bool {
     offers(b"h2") && !offers(b"http/1.1")
 }
 
-async fn watch(acceptor: Weak<Acceptor>, mut previous: PemFiles) {
+/// The state of the task that reloads a server's files.
+struct Reloader {
+    own: OwnAddress,
+    in_use: [Vec<u8>; 3],
+    /// Why the current files are not in use.
+    refusal: Option<TlsError>,
+}
+
+impl Reloader {
+    /// Reads the files, and applies any change. May block.
+    fn run(&mut self, acceptor: &Acceptor) {
+        let refusal = self.reload(acceptor).err();
+        if let Some(error) = refusal.as_ref().filter(|_| refusal != self.refusal) {
+            warn!("TLS reload failed, so the previous certificate stays in use: {error}");
+        }
+        self.refusal = refusal;
+        let current = expiry::list(&acceptor.settings, &self.in_use, &self.own.client);
+        if *acceptor.expiries.borrow() != current {
+            expiry::log(&current);
+            acceptor.expiries.send_replace(current);
+        }
+    }
+
+    fn reload(&mut self, acceptor: &Acceptor) -> Result<(), TlsError> {
+        let settings = &acceptor.settings;
+        let files = read_pem_files(settings);
+        if files.as_ref() == Ok(&self.in_use) {
+            return Ok(());
+        }
+        let config = server_config(settings, &files)?;
+        let files = files?;
+        if files[0] != self.in_use[0] {
+            certificate::check_replacement(&settings.cert, &self.in_use[0], &files[0], &self.own)?;
+        }
+        *acceptor.config.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(config);
+        self.in_use = files;
+        info!(certificate = settings.cert, "reloaded the TLS certificate; it applies to new connections");
+        Ok(())
+    }
+}
+
+async fn watch_files(acceptor: Weak<Acceptor>, mut reloader: Reloader) {
     loop {
         tokio::time::sleep(RELOAD_INTERVAL).await;
         let Some(acceptor) = acceptor.upgrade() else { return };
-        let settings = acceptor.settings.clone();
-        let Ok(current) = tokio::task::spawn_blocking(move || read_pem_files(&settings)).await else { return };
-        if current == previous {
-            continue;
-        }
-        match server_config(&acceptor.settings, &current) {
-            Ok(config) => {
-                *acceptor.config.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(config);
-                info!(
-                    certificate = acceptor.settings.cert,
-                    "reloaded the TLS certificate; it applies to new connections"
-                );
-            }
-            Err(error) => warn!("TLS reload failed, so the previous certificate stays in use: {error}"),
-        }
-        previous = current;
+        let run = move || {
+            reloader.run(&acceptor);
+            reloader
+        };
+        let Ok(returned) = tokio::task::spawn_blocking(run).await else { return };
+        reloader = returned;
     }
 }
 

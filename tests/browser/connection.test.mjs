@@ -169,7 +169,7 @@ test("if the relay refuses a broker, the page connects directly, or else names t
   const env = { SKYLARK_TOKEN: "one-token-for-all-servers" };
   const namesrv = await start(t, ["namesrv", "--tls", "enforcing"], { env });
   const args = ["broker", "--namesrv", namesrv.namesrv];
-  const settings = "tls.enable=true\n";
+  const settings = "tls.enable=true\ntls.client.authServer=false\n";
   const [direct, refused] = await Promise.all([
     start(t, [...args, "--name", "direct", "--origin", `https://${namesrv.namesrv}`], { settings, env }),
     start(t, [...args, "--name", "refused"], { settings }),

@@ -17,7 +17,7 @@ import { binary, connectHere, folder, RELEASE_TIER, root, startServer, startServ
 const RUNTIMES = /** @type {const} */ (["node", "deno", "bun", "workerd"]);
 const MIB = 1 << 20;
 const run = promisify(execFile);
-const { jwks, tokens } = publicKeyTokens();
+const { issuer, jwks, tokens } = publicKeyTokens();
 // An installation blocks the event loop, so it must not run beside the concurrent tests.
 for (const runtime of RUNTIMES) installRuntime(runtime);
 
@@ -75,7 +75,7 @@ describe("hosts", { concurrency: 3 }, () => {
 
   for (const runtime of RUNTIMES) {
     test(`${runtime} verifies tokens and keeps every acknowledged message after kill -9`, async (t) => {
-      const options = { ...OPEN_ACCESS, tokens: { ...OPEN_ACCESS.tokens, jwks } };
+      const options = { ...OPEN_ACCESS, tokens: { ...OPEN_ACCESS.tokens, issuer, jwks } };
       const host = await start(t, runtime, options);
       const subjects = tokens.map(async (token) => (await connect(t, host, { token })).subject);
       assert.deepEqual(await Promise.all(subjects), ["RS256", "ES256", "EdDSA"]);

@@ -125,7 +125,11 @@ export async function serve(home, args, env = {}, program = binary()) {
   const first = await Promise.race([once(lines, "line"), ended.then(() => null), pause(START_MS, null, { ref: false })]);
   if (first === null) child.kill("SIGKILL");
   assert.ok(first, `the server did not start:\n${words}`);
-  const { namesrv, broker, brokers, playground, gateway } = JSON.parse(first[0]);
+  const { namesrv, broker, brokers, playground: printed, gateway } = JSON.parse(first[0]);
+  // A server with users does not print its token.
+  const stored = join(args[args.indexOf("--dir") + 1], "skylark/token");
+  const token = env.SKYLARK_TOKEN ?? (existsSync(stored) && readFileSync(stored, "utf8").trim());
+  const playground = printed && token && !printed.includes("#") ? `${printed}#token=${token}` : printed;
   return {
     pid: child.pid,
     address: gateway,

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { createHmac, randomBytes, randomUUID } from "node:crypto";
 import { once } from "node:events";
-import { existsSync, readdirSync, statSync, writeFileSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { get } from "node:http";
 import { connect as dial } from "node:net";
 import { join } from "node:path";
@@ -83,6 +83,9 @@ async function up(command, ...flags) {
   const [playground] = /http:[^\s"]+/.exec(output.stdout);
   return { ...server, namesrv, broker, playground, url: `ws://${namesrv}/ws` };
 }
+
+/** @type {(dir: string) => string} */
+const tokenIn = (dir) => readFileSync(join(project.path, dir, "skylark/token"), "utf8").trim();
 
 /**
  * @param {string[]} flags
@@ -262,7 +265,10 @@ test("with --config, it applies the native server's settings, and names those wi
     await assert.rejects(send(randomBytes(200 << 10)), { codeName: "MESSAGE_ILLEGAL" });
     assert.match(JSON.stringify(await client.admin.clusters()), /"shop"/);
   }
-  const { page, close } = await openPage(browser, `${server.playground}&place=topics&topic=notes&tab=messages`);
+  const { page, close } = await openPage(
+    browser,
+    `${server.playground}#token=${tokenIn("shop")}&place=topics&topic=notes&tab=messages`,
+  );
   await messageRow(page, "hello").first().waitFor();
   await close();
   assert.equal(await server.stop(), 0);
@@ -275,13 +281,16 @@ test("with --config, it applies the native server's settings, and names those wi
   await assertFails(["--memory", "--config", "up.conf"], 1, /no user exists; set initAuthenticationUser/);
 });
 
-test("with authentication, only the printed token gives full access, whatever the Origin is (SEC-11)", async (t) => {
+test("with authentication, only the stored token gives full access, whatever the Origin is (SEC-11)", async (t) => {
   const settings = 'authenticationEnabled=true\ninitAuthenticationUser={"username":"admin","password":"secret"}';
   writeFileSync(join(project.path, "users.conf"), settings);
   const flags = ["--dir", "users", "--config", "users.conf"];
   const server = await up(NODE_22, ...flags, "--json");
-  const { hash, origin } = new URL(JSON.parse(server.output.stdout).playground);
-  assert.match(hash, /^#token=[\da-f]{32}$/);
+  const { origin } = new URL(JSON.parse(server.output.stdout).playground);
+  const stored = tokenIn("users");
+  const withToken = `${origin}/#token=${stored}`;
+  assert.match(stored, /^[\da-f]{32}$/);
+  assert.ok(!`${server.output.stdout}${server.output.stderr}`.includes(stored));
   assert.equal(statSync(join(project.path, "users/skylark/token")).mode & 0o777, 0o600);
 
   // A proxy such as Vite's with rewriteWsOrigin gives every page the console's origin.
@@ -299,15 +308,15 @@ test("with authentication, only the printed token gives full access, whatever th
       assert.equal(await statusOf(address, `/ws?token=${token}`, { ...UPGRADE, origin }), 403, token);
     }
   }
-  const client = await connect(server.playground, options);
+  const client = await connect(withToken, options);
   t.after(() => client.close());
   await client.producer().send({ topic: "notes", body: "with the token" });
   await client.close();
 
   const { page, close } = await openPage(browser, origin);
   t.after(close);
-  await page.getByText("(npx skylark-mq up) prints a URL with an access token").waitFor();
-  for (const text of ["wrong", server.playground]) {
+  await page.getByText("Sign in as one of its users").waitFor();
+  for (const text of ["wrong", withToken]) {
     await page.getByTestId("token").fill(text);
     await page.keyboard.press("Enter");
     if (text === "wrong") await page.getByText("The server did not accept the token").waitFor();
@@ -315,10 +324,20 @@ test("with authentication, only the printed token gives full access, whatever th
   await live(page);
   await openTopic(page, "notes");
   await messageRow(page, "with the token").waitFor();
+
+  const other = await openPage(browser, origin);
+  t.after(other.close);
+  await other.page.getByTestId("open-sign-in").click();
+  await other.page.getByTestId("access-key").fill("admin");
+  await other.page.getByTestId("secret-key").fill("secret");
+  await other.page.keyboard.press("Enter");
+  await live(other.page);
+  await openTopic(other.page, "notes");
+  await messageRow(other.page, "with the token").waitFor();
   assert.equal(await server.stop(), 0);
 
   const restarted = await up(NODE_22, ...flags);
-  assert.equal(new URL(restarted.playground).hash, hash);
+  assert.equal(tokenIn("users"), stored);
   assert.equal(await restarted.stop(), 0);
 });
 

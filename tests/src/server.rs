@@ -90,8 +90,10 @@ pub struct Server {
     pub broker: String,
     /// `HOST:PORT` of the port that `--grpc-port` opened.
     pub grpc: String,
-    /// URL of the playground, including its token.
+    /// URL of the playground. It includes the token unless the server has users.
     pub playground: String,
+    /// The access token, from that URL or from the data directory.
+    pub token: String,
     /// `HOST:PORT` of a standalone bridge's metrics.
     pub metrics: String,
 }
@@ -156,8 +158,11 @@ impl Server {
             .unwrap_or_else(|error| panic!("the server's ready line is not JSON ({error}): {line}"));
         let text = |name: &str| ready[name].as_str().unwrap_or_default().to_owned();
         assert_eq!(ready["pid"].as_u64(), Some(u64::from(child.id())), "the pid in {line}");
+        let dir = command.get_args().skip_while(|arg| *arg != "--dir").nth(1).map(Path::new);
+        let stored = dir.and_then(|dir| std::fs::read_to_string(dir.join("skylark/token")).ok()).unwrap_or_default();
         Self {
             stderr_path,
+            token: text("playground").split_once("#token=").map_or(stored.trim(), |(_, token)| token).into(),
             namesrv: text("namesrv"),
             broker: text("broker"),
             grpc: text("grpc"),

@@ -104,11 +104,12 @@ fn bootstrap(cluster: &mut Cluster) -> Application {
     let ca = cluster.ca_path();
     for &server in namesrvs.iter().chain(&brokers) {
         cluster.wait_until_ready(server);
-        let url = format!("https://{}/metrics", cluster.address(server));
+        let url = format!("https://{}/livez", cluster.address(server));
         let scrape = |host: &str| curl(&["--cacert", &ca, "--header", &format!("Host: {host}"), &url]);
         assert!(scrape(&cluster.address(server)).is_some(), "{url} rejects its own host name");
         assert!(scrape(&cluster.network.address(server)).is_some(), "{url} rejects its IP address");
         assert_eq!(scrape("other.test"), None, "{url} accepts any host name");
+        assert_eq!(curl(&["--cacert", &ca, &url.replace("/livez", "/metrics")]), None, "the metrics need a user");
         assert_eq!(curl(&["--http1.0", &format!("http://{}/readyz", cluster.address(server))]), None);
     }
     for &broker in &brokers {
@@ -124,6 +125,8 @@ fn bootstrap(cluster: &mut Cluster) -> Application {
         format!("skylark topic create {TOPIC} --retention 30d"),
         format!("skylark user create app --password {SECRET}"),
         format!("skylark user grant app --topic {TOPIC} --group billing* --actions pub,sub"),
+        format!("skylark user create prometheus --password {}", cluster.prometheus_password()),
+        "skylark user grant prometheus --resource Cluster:* --actions get".into(),
     ] {
         cluster.exec(brokers[0], &line).unwrap_or_else(|error| panic!("{line}: {error}"));
     }

@@ -101,7 +101,7 @@ fn wait_until_healthy(operator: &Operator) -> Value {
 
 /// Runs the commands at the same time. Each must fail with a usage error, which is returned.
 #[track_caller]
-fn refusals<const N: usize>(commands: [&mut Command; N]) -> [String; N] {
+pub fn refusals<const N: usize>(commands: [&mut Command; N]) -> [String; N] {
     let mut children =
         commands.map(|it| spawn_confined(it.stdout(Stdio::null()).stderr(Stdio::piped())).expect("run skylark"));
     let wait = || {
@@ -151,7 +151,7 @@ fn every_host_serves_every_kind_of_client() {
     assert_eq!(operator.settled(6)["owner"], "broker-a");
     create_app(&operator);
     for server in &servers {
-        let (address, token) = (&server.namesrv, relay::token(server));
+        let (address, token) = (&server.namesrv, &server.token);
         post(address, "/topics/orders", &[APP], b"http").ok();
         assert_eq!(stream(address, "/topics/orders?from=first", &[APP]).body(), "http");
         assert_eq!(post(address, "/topics/orders", &[], b"anonymous").status, 401);
@@ -183,7 +183,7 @@ fn separate_hosts_run_the_same_command() {
         let threads = [0, 1, 2].map(|host| scope.spawn(move || Server::run(tmp, &mut up(host))));
         threads.map(|thread| thread.join().expect("the host starts"))
     });
-    assert_contains(&servers[0].playground, "https://host0.test:9876/#token=");
+    assert_eq!(servers[0].playground, "https://host0.test:9876/");
     wait_for("a send", TIMEOUT, || {
         let mut shell = Command::new("sh");
         shell.args(["-c", r#". mq/admin.env && "$0" status && "$0" produce orders apple"#]).arg(binary());

@@ -246,6 +246,7 @@ fn start_relay(target: String, captured: Arc<Mutex<Vec<u8>>>) -> String {
 #[test]
 fn tls_leaves_no_plaintext_on_the_raft_port() {
     const TLS: &str = r#"tls.enable=true
+tls.client.authServer=false
 innerClientAuthenticationCredentials={"accessKey":"inner-access-key","secretKey":"right"}"#;
     let mut group = Cluster::raft(3);
     seed(&group, b"first");

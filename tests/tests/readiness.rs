@@ -45,8 +45,10 @@ fn kubernetes_probe_needs_only_one_registration() {
 
 #[test]
 fn server_is_not_ready_without_its_key_set() {
-    let settings =
-        format!("{USERS}tokenRole=web\ntokenAudience=a\ntokenJwks=http://{}/keys\n", reserve_address("127.0.0.1"));
+    let settings = format!(
+        "{USERS}tokenRole=web\ntokenIssuer=i\ntokenAudience=a\ntokenJwks=http://{}/keys\n",
+        reserve_address("127.0.0.1")
+    );
     let cluster = Cluster::builder().combined().settings(&settings).start();
     assert_eq!(get(&cluster.namesrv.broker, "/readyz", &[]).status, 503);
 }

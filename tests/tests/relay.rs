@@ -43,7 +43,7 @@ fn start_broker(mut command: Command, namesrv: &str, name: &str, extra: &[&str])
 }
 
 pub fn token(server: &Server) -> &str {
-    server.playground.split_once("#token=").expect("a token in the URL").1
+    &server.token
 }
 
 /// Connects to `broker` through the relay at `namesrv`, as the playground does. Returns the close reason on a refusal.

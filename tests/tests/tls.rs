@@ -27,7 +27,7 @@ fn clients_and_commands_reach_a_server_that_enforces_tls() {
     let clients = [Java::V4.prepare().with_tls(None), Java::V5.prepare().with_tls(Some(&tmp.join("ca.pem")))];
     for (at, client) in clients.iter().enumerate() {
         let topic = format!("tls{at}-sync");
-        run(&["topic", "create", &topic, "--tls"]);
+        run(&["topic", "create", &topic, "--tls-ca", &ca]);
         let prefix = format!("tls{at}");
         let arguments = ["both", "--prefix", &prefix, "--modes", "sync", "--count", "500", "--expect", "500"];
         let common = ["--tags", "*", "--group", "tests-tls", "--namesrv", &server.namesrv];

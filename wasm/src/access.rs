@@ -7,12 +7,13 @@ use std::sync::Arc;
 use js_sys::{Promise, Reflect};
 use serde::Deserialize;
 use skylark_core::auth::{
-    AccessControl, AuthConfig, Claims, Subject, Token, TokenConfig, Users, required_claims, subject_claims,
-    tokens_disabled,
+    AccessControl, AuthConfig, Claims, Subject, Token, TokenConfig, TokenSecret, Users, required_claims,
+    subject_claims, tokens_disabled,
 };
 use skylark_core::time::Unix;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;
+use skylark_core::wire::sign::Secret;
 use wasm_bindgen::prelude::*;
 use wasm_bindgen_futures::JsFuture;
 
@@ -119,14 +120,14 @@ impl TokenRules {
         // Core never reads keys, but it applies the rules for token holders only if a source of keys is set.
         let tokens = TokenConfig {
             role: self.role.clone(),
-            jwks: "tokens".into(),
+            secret: TokenSecret(Some(Secret::new(&*self.password))),
             issuer: self.issuer.clone(),
             audience: self.audience.clone(),
             required_claims: required_claims(&self.required_claims).map_err(|it| invalid("requiredClaims", it))?,
             subject_claims: subject_claims(&self.subject_claims).map_err(|it| invalid("subjectClaims", it))?,
             ..TokenConfig::default()
         };
-        let config = AuthConfig { authentication: true, authorization: true, tokens, ..AuthConfig::default() };
+        let config = AuthConfig { authentication: true, tokens, ..AuthConfig::default() };
         // The role's name is the only part of these settings that the check can refuse.
         config.check(1).map_err(|_| invalid("role", "1 to 127 visible ASCII characters other than `:`".into()))?;
         if let Some(policies) = &self.policies {

@@ -8,6 +8,7 @@
 
 pub mod bridges;
 mod catalog;
+pub mod certificates;
 mod differences;
 mod group;
 mod groups;

@@ -10,7 +10,7 @@ use skylark_core::wire::body::placement::READ;
 use super::probe::Failure;
 use super::replication::RaftGroup;
 use super::survey::{Broker, Details, Namesrv, ReplicaSet, Survey, WRITE, all_brokers, all_topics};
-use super::{Health, Problem, abbreviate, bridges};
+use super::{Health, Problem, abbreviate, bridges, certificates};
 use crate::pluralize;
 use crate::settings_file::apache_keys::STORE_PLUGIN;
 
@@ -20,8 +20,9 @@ const HISTORY_WARNING_PERCENT: u64 = 70;
 pub(super) fn check_namesrvs(namesrvs: &[Namesrv], problems: &mut Vec<Problem>) {
     let (brokers, topics) = (all_brokers(namesrvs), all_topics(namesrvs));
     let are_all_down = namesrvs.iter().all(|namesrv| matches!(namesrv.brokers, Err(Failure::Unreachable(_))));
-    for Namesrv { address, brokers: own_brokers, topics: own_topics, .. } in namesrvs {
+    for Namesrv { address, brokers: own_brokers, topics: own_topics, settings, .. } in namesrvs {
         let server = format!("NameServer {address}");
+        certificates::check(&server, address, settings, problems);
         let own_brokers = match own_brokers {
             Ok(own_brokers) => own_brokers,
             Err(Failure::Unreachable(reason)) => {
@@ -203,6 +204,7 @@ pub(super) fn check_broker(set: &ReplicaSet, broker: &Broker, problems: &mut Vec
         problems.extend(history_warnings(&server, address, details));
         problems.extend(super::undelivered::warnings(&server, address, details));
     }
+    certificates::check(&server, address, &details.runtime, problems);
     let (key, effect, remedy) = STORE_PLUGIN;
     if details.version().is_some_and(|version| version.starts_with("Skylark"))
         && details.settings.get(key).is_some_and(|plugin| !plugin.is_empty())

@@ -5,7 +5,7 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use futures::future::{join, join3};
+use futures::future::{join, join3, join4};
 use serde_json::Value;
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::time::Unix;
@@ -56,6 +56,8 @@ pub struct Namesrv {
     pub address: String,
     pub brokers: Result<OrdSet<Registration>, Failure>,
     pub topics: Result<OrdSet<String>, Failure>,
+    /// Empty if the NameServer has not reported them.
+    pub settings: OrdMap<String, String>,
     /// The brokers that have left recently or hold lite topics.
     pub remembered: Vec<Expected>,
     /// If the address is a front door's, the addresses of its NameServers.
@@ -142,9 +144,10 @@ pub async fn collect(cmd: &Invocation, expected: &[Expected]) -> Survey {
 }
 
 async fn ask_namesrv(cmd: &Invocation, address: &str) -> Namesrv {
-    let (brokers, topics, remembered) = join3(
+    let (brokers, topics, settings, remembered) = join4(
         cmd.probe(address, Request::ClusterInfo),
         cmd.probe(address, Request::TopicList),
+        cmd.probe(address, Request::Namesrv(NamesrvRequest::Config)),
         remembered_brokers(cmd, address),
     )
     .await;
@@ -164,6 +167,7 @@ async fn ask_namesrv(cmd: &Invocation, address: &str) -> Namesrv {
         address: address.to_owned(),
         brokers: brokers.map(registrations),
         topics: topics.map(|list| list.topics.into_iter().collect()),
+        settings: settings.map(|response| parse_settings(&response.text())).unwrap_or_default(),
         remembered,
         behind_door,
     }
@@ -184,6 +188,13 @@ async fn remembered_brokers(cmd: &Invocation, address: &str) -> Vec<Expected> {
         .collect()
 }
 
+fn parse_settings(text: &str) -> OrdMap<String, String> {
+    text.lines()
+        .filter_map(|line| line.split_once('='))
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect()
+}
+
 async fn ask_broker(cmd: &Invocation, address: &str) -> Result<Details, Failure> {
     let (runtime, settings, replication) = join3(
         cmd.probe(address, Request::BrokerInfo),
@@ -192,14 +203,12 @@ async fn ask_broker(cmd: &Invocation, address: &str) -> Result<Details, Failure>
     )
     .await;
     let runtime = KeyValues::decode(&runtime?.body).map_err(Failure::malformed)?.entries.into_iter().collect();
-    let settings = settings?.text();
-    let settings = settings.lines().filter_map(|line| line.split_once('='));
+    let settings = parse_settings(&settings?.text());
     let replication = match replication {
         Ok(response) => response.json().unwrap_or_default(),
         Err(Failure::Invalid(_)) => Value::Null,
         Err(failure) => return Err(failure),
     };
-    let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
     let mut details = Details { runtime, settings, replication, ..Details::default() };
     details.unready_reason = details.runtime.get("unreadyReason").cloned();
     if details.unready_reason.is_none() && details.version().is_some_and(|version| version.starts_with("Skylark")) {

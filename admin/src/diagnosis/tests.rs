@@ -18,6 +18,7 @@ fn broker(id: i64, values: &str, replication: serde_json::Value) -> Broker {
 
 fn survey(brokers: Vec<Broker>) -> Survey {
     let namesrv = Namesrv {
+        settings: [].into(),
         address: "ns:9876".into(),
         brokers: Ok([].into()),
         topics: Ok([].into()),

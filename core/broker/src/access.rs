@@ -2,6 +2,7 @@
 
 use alloc::sync::Arc;
 
+use skylark_core::auth::AccessControl;
 use skylark_core::ids::ConnId;
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::prelude::*;
@@ -39,7 +40,25 @@ impl<S: Store> Broker<S> {
     pub(crate) fn publish_access_control(&mut self) {
         if self.tables.access.is_authentication_enabled() {
             self.clients.subjects.access = Some(Arc::clone(&self.tables.access));
-            self.out.push_back(Output::Event(ServerEvent::AccessChanged(Arc::clone(&self.tables.access))));
+            self.clients.awaits_users = self.awaits_users();
+            self.out.push_back(Output::Event(ServerEvent::AccessChanged(self.published_access())));
         }
+    }
+
+    /// Returns the users and policies with which the driver checks connections.
+    #[must_use]
+    pub fn published_access(&self) -> Arc<AccessControl> {
+        let access = &self.tables.access;
+        if self.awaits_users() { Arc::new(access.without_initial_password()) } else { Arc::clone(access) }
+    }
+
+    /// Returns whether this is a Raft node that has yet to get its group's tables, in which the initial password may have
+    /// been replaced (SEC-5).
+    pub(crate) fn awaits_users(&self) -> bool {
+        #[cfg(feature = "raft")]
+        if let Some(node) = &self.replication.raft {
+            return node.is_new() || node.meta.lacks_tables;
+        }
+        false
     }
 }

@@ -70,7 +70,11 @@ impl NameServer {
                 }
                 Ok(Some(Reply::Done))
             }
-            Namesrv::Config => Ok(Some(Reply::Body(settings::to_properties(SETTINGS, &self.config)))),
+            Namesrv::Config => {
+                let mut text = settings::to_properties(SETTINGS, &self.config);
+                text.extend(self.driver_info.iter().flat_map(|(key, value)| format!("{key}={value}\n").into_bytes()));
+                Ok(Some(Reply::Body(text)))
+            }
             Namesrv::WipeWrite { broker } => {
                 let count = self.routes.set_perm(broker, |perm| perm & !WRITE);
                 fields(vec![("wipeTopicCount", count.to_string())], Vec::new())

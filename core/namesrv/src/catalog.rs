@@ -11,7 +11,7 @@ use skylark_core::backend::Table;
 use skylark_core::catalog::{self, Catalog, HAS_CATALOG, MAX_STATUS_WAITERS, STATUS_WAIT_MS, WATCH_MS, seal};
 use skylark_core::ids::{Call, ConnId};
 use skylark_core::ordered::{OrdMap, OrdSet};
-use skylark_core::output::{Output, ServerEvent};
+use skylark_core::output::Output;
 use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::catalog::{
@@ -74,6 +74,15 @@ struct Follower {
 impl Catalogs {
     pub fn exists(&self) -> bool {
         HAS_CATALOG && !self.copies.is_empty()
+    }
+
+    pub fn has_exchanged(&self, conn: ConnId) -> bool {
+        self.followers.get(&conn).is_some_and(|follower| !follower.cluster.is_empty())
+    }
+
+    /// Returns whether a catalog has a user, or its deletion.
+    pub fn has_user(&self, name: &str) -> bool {
+        self.copies.values().any(|copy| copy.get(Kind::User, name).is_some())
     }
 
     pub fn on_closed(&mut self, conn: ConnId) {
@@ -255,6 +264,13 @@ impl NameServer {
         if is_first {
             self.copy_withheld_users();
         }
+        if let Some(value) = request.initial_user.as_ref().filter(|_| with_users) {
+            self.replace_initial_user(value);
+        }
+        self.add_initial_user_after_exchange(conn);
+        if !self.live.is_empty() {
+            self.stop_awaiting_users();
+        }
         if let Some(copy) = self.catalog(cluster) {
             response.stamp = copy.stamp(with_users);
             response.is_member = copy.get(Kind::Broker, &request.broker).is_some();
@@ -376,9 +392,6 @@ impl NameServer {
         if has_new_head || !merged.is_empty() {
             self.catalogs.announce(&request.cluster, |_| true);
         }
-        for row in &merged {
-            self.check_first_start(row);
-        }
         let has_own_users = self.access.users().len() > 1;
         for row in &merged {
             if catalog::is_retirement(row) {
@@ -430,27 +443,6 @@ impl NameServer {
         row.written_at.max(row.restricted_at) < self.now.wall.0 - self.now.mono.ms_since(self.started_at) as i64
     }
 
-    /// Deletes the users that the catalog lacks if `row` shows that this NameServer has accepted a former initial password.
-    fn check_first_start(&mut self, row: &Row) {
-        let initial = self.config.auth.initial_user.as_ref();
-        let Some(initial) = initial.filter(|user| row.kind == Kind::User && user.access_key == row.name) else {
-            return;
-        };
-        let mut values = row.definition.iter().chain(row.hosts().map(|(_, value)| value));
-        // The first broker brings its catalog before it registers.
-        let is_earlier = self.live.is_empty() || row.written_at > 0 && self.precedes_start(row);
-        let is_outdated = is_earlier && !values.any(|value| Users::from_value(Some(value)).accepts(initial));
-        if !core::mem::take(&mut self.assumes_first_start) || !is_outdated {
-            return;
-        }
-        let is_local = |name: &&str| self.catalogs.copies.values().all(|copy| copy.get(Kind::User, name).is_none());
-        let deleted_users: Vec<String> = self.access.users().names().filter(is_local).map(String::from).collect();
-        for name in &deleted_users {
-            AccessControl::copy_user(&mut self.access, name, &Users::default());
-        }
-        self.out.push_back(Output::Event(ServerEvent::InitialPasswordOutdated { deleted_users }));
-    }
-
     fn copy_withheld_users(&mut self) {
         if !self.catalogs.withheld_users.is_empty() && !self.has_outdated_member() {
             core::mem::take(&mut self.catalogs.withheld_users).iter().for_each(|name| self.copy_user(name));
@@ -458,7 +450,7 @@ impl NameServer {
         }
     }
 
-    fn save_users(&mut self) {
+    pub(super) fn save_users(&mut self) {
         // In `skylark up`, the users file belongs to the broker, and this NameServer has no authentication of its own.
         if self.access.is_authentication_enabled() {
             self.table_writer.mark_changed(Table::Users);

@@ -7,7 +7,7 @@ use skylark_core::auth::{
     token_secret, token_text,
 };
 use skylark_core::prelude::*;
-use skylark_core::settings::{TlsServer, boolean, client_auth, file, ip, number, tls_mode};
+use skylark_core::settings::{TlsServer, boolean, client_auth, explicit_boolean, file, ip, number, tls_mode};
 
 /// NameServer configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,8 +103,8 @@ skylark_core::settings_with_tls! {
     "enableTopicList" "" live topic_lists = boolean(), "Allow clients to list topics filtered by cluster or by Apache RocketMQ's `unit` and `hasUnitSub` topic flags.";
     "scanNotActiveBrokerInterval" "" live scan_interval = number(1000..=60_000), "Interval between scans for inactive brokers, in ms.";
     "authenticationEnabled" "" fixed auth.authentication = boolean(), "Require every request to be signed by a known user.";
-    "authorizationEnabled" "" fixed auth.authorization = boolean(), "Allow users only the actions that their ACL policies grant.";
-    "initAuthenticationUser" "-" secret auth.initial_user = credentials() as format_credentials, "Super user to create if it does not exist, as JSON with username and password.";
+    "authorizationEnabled" "" fixed auth.authorization = explicit_boolean() => auth.is_authorization_enabled, "Allow users only the actions that their ACL policies grant. Defaults to the value of authenticationEnabled.";
+    "initAuthenticationUser" "-" secret auth.initial_user = credentials() as format_credentials, "Super user of a new cluster, as JSON with username and password.";
     "innerClientAuthenticationCredentials" "-" secret auth.inner = credentials() as format_credentials, "Credentials that this server uses with other servers in the cluster, as JSON with accessKey and secretKey.";
     "authenticationWhitelist" "" fixed auth.authn_exempt = codes() as format_codes, "Comma-separated request codes that are exempt from authentication.";
     "authorizationWhitelist" "" fixed auth.authz_exempt = codes() as format_codes, "Comma-separated request codes that are exempt from authorization.";

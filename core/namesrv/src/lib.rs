@@ -19,6 +19,7 @@ mod catalog;
 pub mod config;
 mod departed;
 mod homes;
+mod initial_user;
 pub mod kv;
 mod names;
 pub mod routes;
@@ -89,8 +90,10 @@ pub struct NameServer {
     conn_addrs: OrdMap<ConnId, ConnAddrs>,
     kv: Kv,
     access: Arc<AccessControl>,
-    /// Whether the initial password is valid only because no broker registered during the warm-up.
-    assumes_first_start: bool,
+    /// Whether the initial user is missing, and no broker has shown yet whether its password still holds.
+    awaits_initial_user: bool,
+    /// Facts that only the driver knows, which follow the settings in the response to `GET_NAMESRV_CONFIG`.
+    driver_info: Vec<(String, String)>,
     table_writer: TableWriter,
     now: Now,
     /// The id of the last request sent to a broker.
@@ -114,9 +117,11 @@ fn initial_access(config: &NamesrvConfig, users: Users) -> Arc<AccessControl> {
 impl NameServer {
     /// Creates a NameServer with empty tables.
     pub fn new(config: NamesrvConfig, now: Now) -> Self {
+        let access = initial_access(&config, Users::default());
         let mut namesrv = Self {
-            access: initial_access(&config, Users::default()),
-            assumes_first_start: false,
+            awaits_initial_user: access.awaited_user().is_some(),
+            access,
+            driver_info: Vec::new(),
             table_writer: TableWriter::default(),
             now,
             config,
@@ -146,6 +151,7 @@ impl NameServer {
     /// Loads the saved users. On error, the state is unchanged.
     pub fn restore_users(&mut self, file: &[u8]) -> Result<(), WireError> {
         self.access = initial_access(&self.config, Users::decode(file)?);
+        self.awaits_initial_user = self.access.awaited_user().is_some();
         self.publish_access();
         Ok(())
     }
@@ -175,22 +181,9 @@ impl NameServer {
         &self.access
     }
 
-    fn stop_awaiting_users(&mut self) {
-        if HAS_CATALOG && AccessControl::set_awaits_users(&mut self.access, false) {
-            self.publish_access();
-        }
-    }
-
-    /// Returns the time at which the initial user's requests stop waiting for a broker. Every running broker has then had time
-    /// to bring its catalog, and the script of a first start has not timed out.
-    fn initial_user_deadline(&self) -> Option<Instant> {
-        self.access.is_initial_user_unconfirmed().then(|| self.started_at.plus_ms(self.config.warm_up_ms))
-    }
-
-    fn confirm_initial_user(&mut self) {
-        if AccessControl::confirm_initial_user(&mut self.access) {
-            self.publish_access();
-        }
+    /// Replaces the facts that only the driver knows, such as the expiry of its certificates.
+    pub fn set_driver_info(&mut self, entries: Vec<(String, String)>) {
+        self.driver_info = entries;
     }
 
     fn finish(&mut self, call: Call, result: HandlerResult) {
@@ -217,13 +210,13 @@ impl NameServer {
         let displaced = displaced.map(String::from);
         let outcome = self.routes.register(broker, self.config.delete_unregistered)?;
         self.update_homes(broker);
-        // A broker sends its catalog before it registers.
-        self.stop_awaiting_users();
-        self.confirm_initial_user();
         let identity = self.update_departed(now, broker, displaced.as_deref());
         let expiry_ms = broker.heartbeat_timeout_ms.and_then(|ms| u64::try_from(ms).ok()).filter(|ms| *ms > 0);
         let live = LiveBroker { conn, last_seen_at: now.mono, expiry_ms: expiry_ms.unwrap_or(EXPIRY_MS), identity };
         self.live.insert(broker.address.clone(), live);
+        self.add_initial_user_after_exchange(conn);
+        // A broker sends its catalog before it registers.
+        self.stop_awaiting_users();
         if !is_registered {
             self.expect_topics(&broker.cluster);
             let (name, address) = (broker.name.clone(), broker.address.clone());
@@ -464,15 +457,12 @@ impl Machine for NameServer {
             self.routes.prune_absent(&self.departed);
             self.conflicts.retain(|_, conflict| now.mono < conflict.expires_at);
             self.repeat_reports();
+            self.add_initial_user_without_exchange();
             if self.unready_reason(now).is_none() {
                 self.stop_awaiting_users();
             }
         }
         if HAS_CATALOG {
-            if self.initial_user_deadline().is_some_and(|deadline| deadline <= now.mono) {
-                self.assumes_first_start = true;
-                self.confirm_initial_user();
-            }
             self.resume_exchanges();
             self.finish_catalog_waiters();
         }
@@ -484,10 +474,6 @@ impl Machine for NameServer {
 
     fn poll_timeout(&self) -> Option<Instant> {
         let save = self.table_writer.deadline(true).filter(|_| self.config.persistent);
-        save.into_iter()
-            .chain([self.next_scan_at])
-            .chain(self.catalogs.deadline())
-            .chain(self.initial_user_deadline())
-            .min()
+        save.into_iter().chain([self.next_scan_at]).chain(self.catalogs.deadline()).min()
     }
 }

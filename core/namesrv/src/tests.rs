@@ -62,28 +62,44 @@ fn starting_peer_does_not_report_a_topic_as_missing() {
 }
 
 #[test]
-fn initial_user_waits_for_the_first_broker_or_the_end_of_the_warm_up() {
-    use skylark_core::auth::{AuthConfig, Principal};
-    use skylark_core::wire::codes::request::{AUTH_CREATE_USER, GET_BROKER_CLUSTER_INFO};
+fn initial_password_needs_a_master_that_has_not_replaced_it() {
+    use skylark_core::auth::{AuthConfig, Users};
+    use skylark_core::catalog::seal;
+    use skylark_core::wire::body::catalog::{SyncRequest, Text};
+    use skylark_core::wire::request::{Body, CatalogRequest};
     use skylark_core::wire::sign::Credentials;
 
+    let [initial, inner] = ["admin", "inner"].map(|name| Credentials::new(name, "secret"));
     let start = || {
-        let [initial_user, inner] = ["admin", "inner"].map(|name| Some(Credentials::new(name, "secret")));
+        let (initial_user, inner) = (Some(initial.clone()), Some(inner.clone()));
         let auth = AuthConfig { authentication: true, initial_user, inner, ..AuthConfig::default() };
-        NameServer::new(NamesrvConfig { auth, ..NamesrvConfig::default() }, NOW)
+        let mut namesrv = NameServer::new(NamesrvConfig { auth, ..NamesrvConfig::default() }, NOW);
+        namesrv.handle_timeout(at(60_000));
+        assert_eq!(namesrv.access().awaited_user(), Some("admin"), "time alone proves nothing");
+        assert!(register(&mut namesrv, 1, "a", "10.0.0.1:10911"));
+        assert!(namesrv.access().users().is_empty());
+        namesrv
     };
-    let holds = |namesrv: &NameServer, code| namesrv.access().must_hold(&Principal::User("admin".into()), code);
-    let mut namesrv = start();
-    assert!(holds(&namesrv, AUTH_CREATE_USER) && !holds(&namesrv, GET_BROKER_CLUSTER_INFO));
-    assert!(register(&mut namesrv, 1, "a", "10.0.0.1:10911"));
-    assert!(!holds(&namesrv, AUTH_CREATE_USER));
+    let exchange = |initial_user: Option<Text>| {
+        let mut namesrv = start();
+        let request = SyncRequest { cluster: "C".into(), broker: "a".into(), initial_user, ..SyncRequest::default() };
+        let body = seal::seal(Some(&inner.secret), request.encode());
+        call_namesrv(
+            &mut namesrv,
+            1,
+            &Request::Catalog(CatalogRequest::Sync { sealed_by: Some("inner"), body: Body(&body) }),
+        );
+        assert_eq!(namesrv.access().awaited_user(), None);
+        namesrv.access().users().clone()
+    };
+    assert!(exchange(None).accepts(&initial));
+    assert!(exchange(Some(Text::default())).is_empty());
+    let replaced = Users::decode(br#"{"users":[{"username":"admin","password":"new","userType":"Super"}]}"#);
+    assert!(exchange(replaced.expect("valid").value("admin")).accepts(&Credentials::new("admin", "new")));
 
-    let mut namesrv = start();
-    assert_eq!(namesrv.poll_timeout(), Some(NOW.mono.plus_ms(3000)));
-    for (ms, is_held) in [(2999, true), (3000, false)] {
-        namesrv.handle_timeout(Now { mono: NOW.mono.plus_ms(ms), ..NOW });
-        assert_eq!(holds(&namesrv, AUTH_CREATE_USER), is_held);
-    }
+    let mut apache = start();
+    apache.handle_timeout(at(70_000));
+    assert!(apache.access().users().accepts(&initial));
 }
 
 #[test]

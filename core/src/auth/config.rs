@@ -15,8 +15,9 @@ pub const MIN_SECRET_BYTES: usize = 32;
 pub struct AuthConfig {
     /// Whether requests must be signed by a user. Java: `authenticationEnabled`. Default: false.
     pub authentication: bool,
-    /// Whether users are limited to what their policies allow. Java: `authorizationEnabled`. Default: false.
-    pub authorization: bool,
+    /// Whether users are limited to what their policies allow. Java: `authorizationEnabled`. `None` follows
+    /// `authentication`.
+    pub authorization: Option<bool>,
     /// A super user that is created if no user has that name. Java: `initAuthenticationUser`.
     pub initial_user: Option<Credentials>,
     /// The credentials that servers use to authenticate to each other. Java: `innerClientAuthenticationCredentials`.
@@ -122,10 +123,15 @@ impl fmt::Display for TokenSecret {
 }
 
 impl AuthConfig {
+    /// Returns whether users are limited to what their policies allow.
+    pub fn is_authorization_enabled(&self) -> bool {
+        self.authorization.unwrap_or(self.authentication)
+    }
+
     /// Validates the settings. `users` is the number of existing users.
     pub fn check(&self, users: usize) -> Result<(), String> {
         self.check_tokens()?;
-        if self.authorization && !self.authentication {
+        if self.is_authorization_enabled() && !self.authentication {
             return Err("authorizationEnabled requires authentication; set authenticationEnabled too".into());
         }
         if self.authentication && self.initial_user.is_none() && self.inner.is_none() && users == 0 {
@@ -138,15 +144,20 @@ impl AuthConfig {
     }
 
     fn check_tokens(&self) -> Result<(), &'static str> {
-        let TokenConfig { issuer, audience, role, .. } = &self.tokens;
+        let TokenConfig { jwks, issuer, audience, role, .. } = &self.tokens;
         if !self.tokens.is_enabled() {
             let is_unused = issuer.is_empty() && audience.is_empty() && role.is_empty();
             let reason = "tokenRole, tokenIssuer or tokenAudience is set, but there is no key to verify tokens with; set tokenSecret or tokenJwks";
             return if is_unused { Ok(()) } else { Err(reason) };
         }
-        if !(self.authentication && self.authorization) {
+        if !(self.authentication && self.is_authorization_enabled()) {
             return Err(
-                "tokens (tokenSecret, tokenJwks) need users and policies; set authenticationEnabled=true and authorizationEnabled=true",
+                "tokens (tokenSecret, tokenJwks) need users and policies; set authenticationEnabled=true, and remove authorizationEnabled=false",
+            );
+        }
+        if !jwks.is_empty() && issuer.is_empty() {
+            return Err(
+                "tokenJwks would accept the tokens of every issuer that shares its keys; set tokenIssuer to the `iss` claim of your tokens",
             );
         }
         if !super::users::is_valid_username(role) {

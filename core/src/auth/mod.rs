@@ -48,8 +48,8 @@ pub use token::{MAX_READS, MAX_TOKEN_BYTES, Subject, Token, is_read_request, tok
 use users::User;
 pub use users::Users;
 
-/// The end of the remark with which a new NameServer refuses a user that it does not have yet.
-pub const AWAITS_USERS: &str = "This NameServer is waiting for brokers, which bring the cluster's users; retry later";
+/// The end of the remark with which an empty NameServer or Raft node refuses a user that it does not have yet.
+pub const AWAITS_USERS: &str = "This server is waiting for brokers, which bring the cluster's users; retry later";
 
 /// The identity of a request's sender.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -88,8 +88,6 @@ pub struct AccessControl {
     users: Users,
     /// Whether a missing user may still arrive with the catalog.
     awaits_users: bool,
-    /// Whether the initial user exists only because of the settings, so that the catalog may have another password for it.
-    is_initial_user_unconfirmed: bool,
 }
 
 impl AccessControl {
@@ -102,7 +100,7 @@ impl AccessControl {
 
     /// Creates the access control state with exactly these users.
     pub fn with_users(config: AuthConfig, cluster: &str, users: Users) -> Self {
-        Self { config, cluster: cluster.into(), users, awaits_users: false, is_initial_user_unconfirmed: false }
+        Self { config, cluster: cluster.into(), users, awaits_users: false }
     }
 
     pub fn add_initial_user(&mut self, is_deleted: &dyn Fn(&str) -> bool) {
@@ -111,38 +109,27 @@ impl AccessControl {
         }
     }
 
-    /// Creates the state of a NameServer that gets its users from the brokers. If `users` lacks the initial user, that user is
-    /// unconfirmed, because its password may have been changed (SEC-5).
+    /// Creates the state of a server that gets its users from others. It does not add the initial user, whose password
+    /// may have been replaced (SEC-5).
     pub fn awaiting_users(config: AuthConfig, users: Users) -> Self {
-        let is_unconfirmed = |user: &Credentials| {
-            let is_inner = config.inner.as_ref().is_some_and(|inner| inner.access_key == user.access_key);
-            !is_inner && users.find(&user.access_key).is_none()
-        };
-        let is_initial_user_unconfirmed = config.initial_user.as_ref().is_some_and(is_unconfirmed);
-        Self { awaits_users: true, is_initial_user_unconfirmed, ..Self::new(config, "", users) }
+        Self { awaits_users: true, ..Self::with_users(config, "", users) }
     }
 
-    pub fn is_initial_user_unconfirmed(&self) -> bool {
-        self.is_initial_user_unconfirmed
+    /// Returns this state without an initial user that still has its initial password.
+    #[must_use]
+    pub fn without_initial_password(&self) -> Self {
+        let mut access = Self { awaits_users: true, ..self.clone() };
+        if let Some(initial) = self.config.initial_user.as_ref().filter(|initial| self.users.accepts(initial)) {
+            access.users.copy_from(&initial.access_key, &Users::default());
+        }
+        access
     }
 
-    /// Stops holding the initial user's requests, and returns whether that is a change.
-    pub fn confirm_initial_user(access: &mut Arc<Self>) -> bool {
-        access.is_initial_user_unconfirmed && core::mem::take(&mut Arc::make_mut(access).is_initial_user_unconfirmed)
-    }
-
-    /// Returns whether the driver must hold a request, and authenticate it again after [`Self::confirm_initial_user`]. Lookups
-    /// pass, because they reveal nothing before a broker has registered.
-    pub fn must_hold(&self, principal: &Principal, code: i32) -> bool {
-        let (Principal::User(name), Some(initial)) = (principal, &self.config.initial_user) else { return false };
-        let is_lookup = matches!(
-            code,
-            request::GET_BROKER_CLUSTER_INFO
-                | request::GET_ROUTEINFO_BY_TOPIC
-                | request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER
-                | request::GET_DEPARTED_BROKERS
-        );
-        self.is_initial_user_unconfirmed && **name == initial.access_key && !is_lookup
+    /// Returns the name of the initial user if this server does not have that user yet. A driver holds that user's
+    /// requests briefly, so that a script can use a cluster as soon as it has started the servers.
+    pub fn awaited_user(&self) -> Option<&str> {
+        let initial = self.config.initial_user.as_ref().filter(|_| self.awaits_users)?;
+        self.users.find(&initial.access_key).is_none().then_some(&*initial.access_key)
     }
 
     /// Sets whether a missing user may still arrive with the catalog, and returns whether that is a change.
@@ -169,7 +156,7 @@ impl AccessControl {
 
     /// Returns whether authorization is enabled, which limits users to what their policies allow.
     pub fn is_authorization_enabled(&self) -> bool {
-        self.config.authorization
+        self.config.is_authorization_enabled()
     }
 
     pub fn token_config(&self) -> &TokenConfig {
@@ -408,7 +395,10 @@ impl AccessControl {
 
     /// Returns whether requests with this code are subject to policies.
     fn requires_authorization(&self, code: i32) -> bool {
-        self.config.authorization && !self.config.authz_exempt.contains(&code)
+        let AuthConfig { authorization, authn_exempt, authz_exempt, .. } = &self.config;
+        // Unless it is set, authorization follows authentication, including its exemptions.
+        let is_exempt = authz_exempt.contains(&code) || authorization.is_none() && authn_exempt.contains(&code);
+        self.config.is_authorization_enabled() && !is_exempt
     }
 
     /// Returns the policies that apply to `principal`. Returns `None` for `Principal::Operator` and for super users,

@@ -188,6 +188,12 @@ impl Users {
         self.get(&credentials.access_key).is_some_and(|user| user.enabled && user.secret == credentials.secret)
     }
 
+    /// Returns the enabled normal users that have no policy.
+    pub fn without_permissions(&self) -> impl Iterator<Item = &str> {
+        let is_powerless = |user: &User| user.enabled && !user.is_super && user.policies.is_empty();
+        self.0.iter().filter(move |(_, user)| is_powerless(user)).map(|(name, _)| &**name)
+    }
+
     pub fn is_super(&self, name: &str) -> bool {
         self.get(name).is_some_and(|user| user.is_super)
     }

@@ -157,6 +157,8 @@ pub struct BrokerConfig {
     /// Hosts that may replicate the log, in addition to the Raft peers. The replication port is closed if there
     /// are neither.
     pub slaves: Vec<HostPattern>,
+    /// Whether the replication port admits peers without credentials although authentication is enabled.
+    pub admits_unauthenticated_replicas: bool,
     /// Replication port. In the settings, 0 means `listen_port + 1`; on a running broker, 0 means that the port is
     /// closed. Apache RocketMQ setting: `haListenPort`.
     pub ha_port: u16,
@@ -378,6 +380,7 @@ impl Default for BrokerConfig {
             role: Role::SemiSyncMaster,
             promote_at: None,
             slaves: Vec::new(),
+            admits_unauthenticated_replicas: false,
             ha_port: 0,
             in_sync_replicas: 2,
             slave_timeout: 3000,
@@ -539,6 +542,12 @@ impl BrokerConfig {
                 return Err("Raft requires dLegerPeers to list all nodes, such as \
                             n0-10.0.0.1:40911;n1-10.0.0.2:40911;n2-10.0.0.3:40911, and dLegerSelfId to name one of them, such as n0");
             }
+            if self.authenticates_replicas() && self.auth.inner.is_none() && self.raft.members.len() > 1 {
+                return Err(
+                    "authentication is enabled, but the Raft nodes cannot authenticate each other; set the same \
+                            innerClientAuthenticationCredentials on all nodes, or set haAllowUnauthenticated=true",
+                );
+            }
             return Ok(());
         }
         match self.role {
@@ -555,6 +564,11 @@ impl BrokerConfig {
             Role::Slave => {}
         }
         Ok(())
+    }
+
+    /// Returns whether the replication port refuses peers without credentials (SEC-5).
+    pub fn authenticates_replicas(&self) -> bool {
+        self.auth.authentication && !self.admits_unauthenticated_replicas
     }
 }
 

@@ -15,7 +15,9 @@ use crate::config::{BrokerConfig, FlushMode, HostPattern, MAX_IN_FLIGHT_PER_QUEU
 use crate::prelude::*;
 use crate::record::{DelayLevels, MAX_BODY};
 use crate::retention::{self, LIMITS};
-use crate::settings::{boolean, bytes, client_auth, file, ip, is_address, is_host, name, number, tls_mode};
+use crate::settings::{
+    boolean, bytes, client_auth, explicit_boolean, file, ip, is_address, is_host, name, number, tls_mode,
+};
 use crate::wire::body::MAX_ENTRIES;
 
 const SECONDS: i64 = 1000;
@@ -29,7 +31,8 @@ crate::settings_with_tls! {
     "brokerId" "" fixed id = number(0..=1 << 30), "Broker ID: 0 for a master, or a unique positive number for a slave.";
     "brokerRole" "" fixed role = role() as format_role, "Replication role: SEMI_SYNC_MASTER (waits for a slave while one is in sync), SYNC_MASTER (always waits for slaves), ASYNC_MASTER (never waits), or SLAVE (replicates the master with the same brokerName).";
     "promoteAt" "" fixed promote_at = log_position() as format_optional, "Confirms that a slave of a SEMI_SYNC_MASTER becomes the master although it may lack acknowledged messages. The value is the end of the slave's log (commitLogMaxOffset), so it confirms only one promotion.";
-    "haSlaves" "" fixed slaves = hosts() as format_hosts, "IP addresses, networks (such as 10.0.1.0/24) or host names of the slaves that may replicate the log, separated by `;`. Master-slave replication has no authentication, so these hosts can read all messages. In a Raft group, additional hosts that nodes may connect from, for example through NAT; these hosts can also modify the log unless innerClientAuthenticationCredentials is set.";
+    "haSlaves" "" fixed slaves = hosts() as format_hosts, "IP addresses, networks (such as 10.0.1.0/24) or host names of the slaves that may replicate the log, separated by `;`. In a Raft group, additional hosts that nodes may connect from, for example through NAT. Without authentication, these hosts can read all messages.";
+    "haAllowUnauthenticated" "" fixed admits_unauthenticated_replicas = boolean(), "Admit replicas without credentials although authentication is enabled, such as Apache's slaves. Their hosts can then read all messages, and in a Raft group modify the log.";
     "haListenPort" "" fixed ha_port = number(0..=65_535), "Replication port; 0 means listenPort + 1.";
     "inSyncReplicas" "" fixed in_sync_replicas = number(1..=9), "Number of replicas, including the master, that must have a message before a SYNC_MASTER acknowledges it.";
     "slaveTimeout" "" live slave_timeout = number(100..=HOURS), "Time that a send waits for replication before it returns FLUSH_SLAVE_TIMEOUT, in ms. A SEMI_SYNC_MASTER continues alone after half this time.";
@@ -128,17 +131,17 @@ crate::settings_with_tls! {
     "fanOutResponsesPerSecond" "" live fan_out_rate = number(0..=10_000_000), "Approximate limit on the responses per second to 128 or more waiting readers of one queue. Above it, a response waits and carries several messages; 0 means unlimited.";
     "maxHeldPulls" "" live max_held_pulls = number(0..=10_000_000), "Maximum number of suspended (long-polling) requests; pulls and pops are counted separately. Requests over the limit return immediately.";
 
-    "tls.enable" "" fixed tls_client.enable = boolean(), "Use TLS for connections to NameServers and between Raft nodes.";
-    "tls.client.authServer" "" fixed tls_client.verify = boolean(), "Verify NameServer certificates against the CA certificates in tls.client.trustCertPath. Verification is always on if that path is set.";
+    "tls.enable" "" fixed tls_client.enable = boolean() => tls_client.is_enabled, "Use TLS for connections to NameServers and between replicas. tls.client.trustCertPath and tls.client.certPath imply it.";
+    "tls.client.authServer" "" fixed tls_client.verify = boolean(), "Verify other servers against the system's CAs if tls.client.trustCertPath is unset. With that path, verification is always on.";
     "tls.client.trustCertPath" "" fixed tls_client.trust = file(), "PEM file with the CA certificates that verify NameServers.";
     "tls.client.certPath" "" fixed tls_client.cert = file(), "PEM file with the client certificate chain presented to NameServers.";
     "tls.client.keyPath" "" fixed tls_client.key = file(), "PEM file with the private key for tls.client.certPath.";
 
     "authenticationEnabled" "" fixed auth.authentication = boolean(), "Require requests to be signed by a known user.";
-    "authorizationEnabled" "" fixed auth.authorization = boolean(), "Allow users to do only what their ACL policies permit.";
+    "authorizationEnabled" "" fixed auth.authorization = explicit_boolean() => auth.is_authorization_enabled, "Allow users to do only what their ACL policies permit. Defaults to the value of authenticationEnabled.";
     "initAuthenticationUser" "-" secret auth.initial_user = credentials() as format_credentials, "Super user to create if it does not exist, as JSON with username and password.";
     "innerClientAuthenticationCredentials" "-" secret auth.inner = credentials() as format_credentials, "Credentials that this broker uses with other servers in the cluster, as JSON with accessKey and secretKey.";
-    "authenticationWhitelist" "" fixed auth.authn_exempt = codes() as format_codes, "Comma-separated request codes that are exempt from authentication.";
+    "authenticationWhitelist" "" fixed auth.authn_exempt = codes() as format_codes, "Comma-separated request codes that are exempt from authentication, and also from authorization unless authorizationEnabled is set.";
     "authorizationWhitelist" "" fixed auth.authz_exempt = codes() as format_codes, "Comma-separated request codes that are exempt from authorization.";
 }
 
@@ -302,6 +305,8 @@ mod tests {
         for Setting { key, help, get, set, .. } in SETTINGS {
             let mut copy = config.clone();
             assert_eq!(set(&mut copy, &get(&config)), Ok(()), "{key}");
+            // An unset `authorizationEnabled` shows its effective value.
+            copy.auth.authorization.take_if(|is_enabled| *is_enabled == config.auth.authentication);
             assert_eq!(copy, config, "{key}");
             assert!(help.ends_with('.'), "{key}: {help}");
             if *key != "storePathRootDir" {

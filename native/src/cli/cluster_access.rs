@@ -1,24 +1,20 @@
 //! Finds the settings that keep a server from connecting to the other servers of its cluster, which presumably have the
 //! same settings.
 
-use std::sync::Arc;
-
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::ServerCertVerifier as _;
-use rustls::pki_types::{ServerName, UnixTime};
-use skylark_client::internal::tls::{parse_chain, parse_roots, provider, read};
+use skylark_client::internal::tls::{parse_chain, read};
 use skylark_core::config::BrokerConfig;
 use skylark_core::settings::{ClientAuth, TlsMode};
 
 use crate::server::http::host_name;
+use crate::tls::certificate;
 
 /// Returns each problem as `cause; remedy`.
 pub(super) fn problems(config: &BrokerConfig) -> Vec<String> {
     let (server, client) = (&config.tls, &config.tls_client);
     let tls_problem = match () {
-        () if !client.enable => None,
+        () if !client.is_enabled() => None,
         () if server.mode == TlsMode::Disabled => {
-            Some("tls.enable is true, but tls.server.mode is disabled; change one of them".into())
+            Some("tls.enable or a client's TLS file is set, but tls.server.mode is disabled; change one of them".into())
         }
         () if server.client_auth == ClientAuth::Require && client.cert.is_empty() => {
             Some("client certificates are required; set tls.client.certPath and tls.client.keyPath".into())
@@ -33,30 +29,44 @@ pub(super) fn missing_settings(config: &BrokerConfig) -> impl Iterator<Item = (&
     let credentials = ("authentication is enabled", "the same innerClientAuthenticationCredentials on all servers");
     [
         (config.auth.authentication && config.auth.inner.is_none()).then_some(credentials),
-        (config.tls.mode == TlsMode::Enforcing && !config.tls_client.enable)
+        (config.tls.mode == TlsMode::Enforcing && !config.tls_client.is_enabled())
             .then_some(("TLS is enforced", "tls.enable=true")),
     ]
     .into_iter()
     .flatten()
 }
 
-/// Checks that a server with the same CA file accepts this server's certificate for its advertised host. Files that cannot
+/// Checks that a server with the same CAs accepts this server's certificate for its advertised host. Files that cannot
 /// be loaded pass, because loading them for use reports that.
 fn check_certificate(config: &BrokerConfig) -> Result<(), String> {
-    let (cert, ca) = (&config.tls.cert, &config.tls_client.trust);
-    let Some(host) = config.advertise.as_deref().map(host_name).filter(|_| !ca.is_empty()) else { return Ok(()) };
-    if cert.is_empty() {
-        return Err(format!("the CA in {ca} has not signed the generated certificate; set tls.server.certPath"));
+    const NO_CA: &str = "set tls.client.trustCertPath to the CA of the servers' certificates, or set \
+                         tls.client.authServer=false to accept any certificate";
+    let cert = &config.tls.cert;
+    let ca = &config.tls_client.trust;
+    match (ca.is_empty(), cert.is_empty()) {
+        (true, _) if !config.tls_client.verify => return Ok(()),
+        (true, true) => {
+            return Err(format!("TLS verifies the servers, but no CA has signed the generated certificate; {NO_CA}"));
+        }
+        (false, true) if config.advertise.is_some() => {
+            return Err(format!("the CA in {ca} has not signed the generated certificate; set tls.server.certPath"));
+        }
+        _ => {}
     }
-    let verify = || {
-        let (roots, chain) = (parse_roots(ca, &read(ca).ok()?).ok()?, parse_chain(cert, &read(cert).ok()?).ok()?);
-        let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider()).build().ok()?;
-        let name = ServerName::try_from(host).ok()?;
-        verifier.verify_server_cert(&chain[0], &chain[1..], &name, &[], UnixTime::now()).err()
-    };
-    verify().map_or(Ok(()), |error| {
-        Err(format!(
-            "{cert} is not valid for {host} with the CA in {ca} ({error}); replace it, for example with `skylark config init`"
-        ))
-    })
+    let Ok(chain) = read(cert).and_then(|pem| parse_chain(cert, &pem)) else { return Ok(()) };
+    let Ok(roots) = certificate::roots(ca) else { return Ok(()) };
+    let listen_ip = config.listen_ip.to_string();
+    let advertised = config.advertise.as_deref().map(host_name);
+    let host = advertised.unwrap_or(&listen_ip);
+    match certificate::verify(&chain, host, roots) {
+        Ok(()) => Ok(()),
+        // Without an advertised host, only the issuer is certain.
+        Err(error) if advertised.is_none() && !error.contains("UnknownIssuer") => Ok(()),
+        Err(error) if ca.is_empty() => {
+            Err(format!("the system's CAs do not accept {cert} for {host} ({error}); {NO_CA}"))
+        }
+        Err(error) => Err(format!(
+            "{cert} is not valid for {host} with the CA in {ca} ({error}); replace it, for example with `skylark config renew`"
+        )),
+    }
 }

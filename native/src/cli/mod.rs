@@ -24,6 +24,7 @@ use std::str::FromStr;
 
 use clap::error::ErrorKind;
 use clap::{Parser, Subcommand, ValueEnum};
+use nix::sys::stat::Mode;
 use skylark_tools::eprint_line;
 use skylark_tools::terminal::{CommandError, check_stdout, escape, hints, output};
 use tracing::level_filters::LevelFilter;
@@ -137,6 +138,10 @@ fn run(command: Command, format: LogFormat) -> Result<(), CommandError> {
     // The log is the only output of `skylark bridge`.
     init_logging(format, if matches!(command, Command::Bridge(_)) { LevelFilter::INFO } else { LevelFilter::WARN })?;
     raise_open_file_limit();
+    if command.is_server() || matches!(command, Command::Tool(skylark_tools::commands::Command::Store(_))) {
+        // Stores and archives are for this account only (SEC-13).
+        nix::sys::stat::umask(Mode::S_IRWXG | Mode::S_IRWXO);
+    }
     if command.is_server() {
         output::start_writer_thread()?;
         skylark_tools::shutdown::enable_hangup_handling();

@@ -1,6 +1,7 @@
 //! The options and the output that the server commands share.
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 
 use clap::Args;
 use skylark_core::auth::AuthConfig;
@@ -8,6 +9,9 @@ use skylark_core::config::{BrokerConfig, Role};
 use skylark_core::settings::{TlsMode, TlsServer};
 use skylark_tools::terminal::CommandError;
 use tracing::warn;
+
+use crate::server::http::host_name;
+use crate::tls::{Acceptor, OwnAddress};
 
 /// Options shared by all server commands.
 #[derive(Clone, Debug, Args)]
@@ -18,7 +22,7 @@ pub(crate) struct ServeArgs {
     /// Generate a new playground token, which invalidates the old one.
     #[arg(long)]
     pub(crate) new_token: bool,
-    /// Allow a non-loopback listen address without both authentication and enforced TLS.
+    /// Allow a non-loopback address that lacks users or enforced TLS.
     #[arg(long)]
     pub(crate) insecure: bool,
     /// Print the listen addresses as one line of JSON when ready.
@@ -31,6 +35,19 @@ pub(crate) struct ServeArgs {
 }
 
 impl ServeArgs {
+    /// Returns the hosts at which others may reach a server that listens on `ip`.
+    pub(crate) fn hosts(&self, ip: IpAddr, advertised: Option<&str>) -> Vec<String> {
+        let origins = self.origin.iter().filter_map(|origin| Some(origin.split_once("://")?.1));
+        let names = advertised.into_iter().chain(origins).map(|address| host_name(address).to_owned());
+        names.chain([ip.to_string()]).collect()
+    }
+
+    /// Starts the TLS of a broker's ports.
+    pub(crate) fn broker_tls(&self, config: &BrokerConfig) -> Result<Option<Arc<Acceptor>>, CommandError> {
+        let hosts = self.hosts(config.listen_ip, config.advertise.as_deref());
+        Ok(Acceptor::start_at(&config.tls, OwnAddress { hosts, client: config.tls_client.clone() })?)
+    }
+
     /// Rejects a non-loopback address unless authentication and TLS are both enforced or `--insecure` is set (SEC-6).
     /// Logs a warning if `--insecure` was needed.
     pub(crate) fn check_exposure(
@@ -70,10 +87,11 @@ pub(crate) fn connect_address(bound: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, bound.port())
 }
 
-/// Returns the playground's URL. The token is in the fragment, which browsers do not send in HTTP requests.
-pub(crate) fn playground_url(namesrv: &str, tls: TlsMode, token: &str) -> String {
+/// Returns the playground's URL. The token is in the fragment, which browsers do not send in HTTP requests. A server that
+/// `has_users` omits it, because its output often ends up in a log (SEC-13).
+pub(crate) fn playground_url(namesrv: &str, tls: TlsMode, token: &str, has_users: bool) -> String {
     let scheme = if tls == TlsMode::Enforcing { "https" } else { "http" };
-    format!("{scheme}://{namesrv}/#token={token}")
+    if has_users { format!("{scheme}://{namesrv}/") } else { format!("{scheme}://{namesrv}/#token={token}") }
 }
 
 /// Prints `values` and the process id as one line of JSON. The values are not escaped, so pass only addresses and URLs.

@@ -14,21 +14,30 @@ use tracing::warn;
 /// (SEC-13).
 const TOKEN_FILE: &str = "skylark/token";
 
+/// This file exists while the stored token has never been printed.
+const UNPRINTED_FILE: &str = "skylark/token.unprinted";
+
 /// Returns `SKYLARK_TOKEN` if it is set, and otherwise the token stored in `dir`. Generates and stores a new token if
-/// there is none or `rotate` is set.
-pub(crate) fn load_token(dir: Option<&Path>, rotate: bool) -> Result<String, CommandError> {
+/// there is none or `rotate` is set. A server that `has_users` prints no token, and replaces one that a log may have.
+pub(crate) fn load_token(dir: Option<&Path>, rotate: bool, has_users: bool) -> Result<String, CommandError> {
     if let Ok(token) = std::env::var("SKYLARK_TOKEN") {
         let message = "SKYLARK_TOKEN must be at least 16 characters from A-Z, a-z, 0-9, - and _; change it, or unset it to use a generated token";
         return if is_valid_token(&token) { Ok(token) } else { Err(CommandError::Usage(message.into())) };
     }
     let path = dir.map(|dir| dir.join(TOKEN_FILE));
+    let marker = dir.map(|dir| dir.join(UNPRINTED_FILE));
+    if let Some(marker) = marker.as_ref().filter(|marker| !has_users && marker.exists()) {
+        fs::remove_file(marker)?;
+    }
+    let rotate = rotate || has_users && marker.as_ref().is_some_and(|marker| !marker.exists());
     let stored = path.as_ref().filter(|_| !rotate).and_then(|path| fs::read_to_string(path).ok());
     if let Some(token) = stored.as_deref().map(str::trim).filter(|token| is_valid_token(token)) {
         return Ok(token.to_owned());
     }
     let token = random_hex()?;
     if let Some(path) = path
-        && let Err(error) = save_token(&path, &token)
+        && let Err(error) =
+            save_token(&path, &token).and_then(|()| marker.filter(|_| has_users).map_or(Ok(()), |it| fs::write(it, "")))
     {
         warn!(%error, path = %path.display(), "cannot save the playground token; it will change on the next restart");
     }

@@ -10,7 +10,6 @@ use hyper::header::{ACCEPT, ACCEPT_ENCODING, HOST, USER_AGENT};
 use hyper::{Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use skylark_core::settings::TlsClient;
-use skylark_tools::net::system_connector;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
@@ -56,7 +55,8 @@ impl Endpoint {
         if !self.is_tls {
             return self.exchange(stream).await;
         }
-        let connector = tokio::task::spawn_blocking(|| system_connector(&TlsClient::default())).await??;
+        let connector =
+            tokio::task::spawn_blocking(|| skylark_client::internal::tls::connector(&TlsClient::default())).await??;
         self.exchange(connector.connect(&format!("{}:{port}", self.host), stream).await?).await
     }
 

@@ -53,9 +53,6 @@ impl Verifier {
     pub fn start_reloading(&self) {
         if let Some(jwks) = &self.jwks {
             tokio::spawn(Jwks::reload_periodically(Arc::downgrade(jwks)));
-            if self.config.issuer.is_empty() {
-                tracing::warn!("tokenJwks accepts tokens of every issuer that shares these keys; set tokenIssuer");
-            }
         }
     }
 

@@ -6,8 +6,9 @@
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
-use skylark_core::auth::{AccessControl, Token, TokenConfig, tokens_disabled};
+use skylark_core::auth::{AWAITS_USERS, AccessControl, Token, TokenConfig, tokens_disabled};
 use skylark_core::session::Session;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;
@@ -20,6 +21,9 @@ use crate::server::sign_ins::{Protocol, Reason, SignIn};
 
 /// A connection without a valid token is closed after this many refused tokens.
 const MAX_REFUSED_TOKENS: u8 = 8;
+
+/// Maximum time for which a request waits for the initial user. It is below the clients' timeout of 3 s.
+const HOLD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The numbers of tokens that this process has accepted and refused.
 static ACCEPTED_TOKENS: AtomicU64 = AtomicU64::new(0);
@@ -133,19 +137,23 @@ impl ConnAcl {
         }
         if let Some(access) = &self.access {
             session.authenticate(access, self.peer_ip, self.operator, frames);
-            for (frame, refusal) in session.refused_signatures(frames) {
+            let refused = session.refused_signatures(frames);
+            for (frame, refusal) in refused.filter(|(_, refusal)| !refusal.remark.ends_with(AWAITS_USERS)) {
                 SignIn(Protocol::Remoting, self.peer_ip).refuse_frame(&frame, refusal);
             }
         }
     }
 
-    /// Waits until `session` no longer needs to hold its frames, and authenticates them again after each change of the users.
+    /// Waits briefly until `session` no longer needs to hold its frames, and authenticates them again after each change of
+    /// the users.
     pub(crate) async fn await_initial_user(&mut self, session: &mut Session, frames: &[u8]) {
         let shared = Arc::clone(&self.shared);
+        let deadline = tokio::time::Instant::now() + HOLD_TIMEOUT;
         while session.must_hold(frames) {
             let changed = shared.changed.notified();
-            if shared.version.load(Ordering::Acquire) == self.version {
-                changed.await;
+            let is_current = shared.version.load(Ordering::Acquire) == self.version;
+            if is_current && tokio::time::timeout_at(deadline, changed).await.is_err() {
+                return;
             }
             self.check(session, frames);
         }

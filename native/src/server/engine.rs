@@ -29,7 +29,6 @@ use crate::clock::Clock;
 use crate::server::budget::Budgets;
 use crate::server::conn::Connection;
 use crate::server::mailbox::{Mailbox, Outbound};
-use crate::server::peer_handshake::PeerSecurity;
 use crate::server::traits::{Admission, Registration, ServerMachine, StoreExecutor};
 use crate::server::{acl, process_metrics, sign_ins};
 use crate::tls::{self, Connector};
@@ -148,6 +147,8 @@ pub struct Engine<M: ServerMachine> {
     /// Whether a connection left the state machine's outputs queued because the server is busy.
     /// [`Engine::drain_batched`] later processes the outputs of several connections at once.
     has_deferred_outputs: AtomicBool,
+    /// The metrics of [`Self::set_driver_info`].
+    driver_metrics: Mutex<String>,
     rearm: Notify,
     stopping: AtomicBool,
     stopped: Notify,
@@ -186,6 +187,7 @@ impl<M: ServerMachine> Engine<M> {
             next_conn: AtomicU64::new(1),
             budgets,
             metrics_cache: tokio::sync::Mutex::default(),
+            driver_metrics: Mutex::default(),
             on_event,
             timer_deadline: AtomicU64::new(u64::MAX),
             has_deferred_outputs: AtomicBool::new(false),
@@ -348,10 +350,17 @@ impl<M: ServerMachine> Engine<M> {
         while self.with_machine(|machine, now| machine.collect_metrics(now, &mut metrics)) {
             tokio::task::yield_now().await;
         }
-        let process = process_metrics::metrics(self.budgets.connections());
+        let process = process_metrics::metrics(self.budgets.connections())
+            + &self.driver_metrics.lock().unwrap_or_else(PoisonError::into_inner);
         let text: Arc<str> = (metrics.text() + &process + &acl::token_metrics() + &sign_ins::metrics()).into();
         *cache = Some((tokio::time::Instant::now(), Arc::clone(&text)));
         text
+    }
+
+    /// Replaces the facts that only the driver knows: the `entries` for `skylark status`, and the text of the `metrics`.
+    pub(crate) fn set_driver_info(&self, entries: Vec<(String, String)>, metrics: String) {
+        self.lock().machine.set_driver_info(entries);
+        *self.driver_metrics.lock().unwrap_or_else(PoisonError::into_inner) = metrics;
     }
 
     /// Runs a log flush on the calling connection's task. Then passes the completion to the state machine, and appends
@@ -598,16 +607,11 @@ impl<M: ServerMachine> Engine<M> {
         ))
     }
 
-    /// Returns the security settings for Raft connections, or `None` if the server is not a Raft node.
-    pub(crate) fn peer_security(&self) -> Option<PeerSecurity> {
-        self.lock().machine.peer_security()
-    }
-
     async fn dial(self: Arc<Self>, link: LinkId, address: String, is_replication: bool) {
         let tls = self.tls.as_ref().filter(|_| !is_replication);
         // The peer admits replication connections by their source address.
         let source = if is_replication { self.lock().machine.replication_ip() } else { None };
-        let security = if is_replication { self.peer_security() } else { None };
+        let security = if is_replication { self.lock().machine.dialer_security() } else { None };
         let connect = async {
             let (stream, addrs) = tls::dial_from(source, &address, tls).await?;
             let Some(security) = &security else { return Ok((stream, addrs)) };

@@ -244,6 +244,10 @@ impl Listener {
         self.address
     }
 
+    pub(crate) fn tls(&self) -> Option<&Acceptor> {
+        self.tls.as_deref()
+    }
+
     /// Accepts and serves connections until the task is dropped.
     pub async fn serve<M: ServerMachine>(self, engine: Arc<Engine<M>>, router: Arc<HttpRouter>) {
         let (budgets, server) = (Arc::clone(engine.budgets()), Box::new(Arc::clone(&engine)));

@@ -1,4 +1,5 @@
-//! The handshake that starts each connection between Raft nodes. It sets up encryption and authenticates both nodes.
+//! The handshake that starts each connection between Raft nodes, and a slave's connection to a master with users. It sets up
+//! encryption and authenticates both nodes.
 //!
 //! 1. Each node sends a hello with its requirements and a random nonce, the dialing node first.
 //! 2. If either node requires encryption, they start TLS.
@@ -49,10 +50,13 @@ const CLOSED: &str = "the peer closed the connection during the handshake: it ru
                       see the peer's log";
 const WRONG_CREDENTIALS: &str = "authentication failed; set the same innerClientAuthenticationCredentials on all nodes";
 
-/// A node's requirements for its Raft connections.
+/// A node's requirements for its replication connections.
 #[derive(Debug)]
 pub struct PeerSecurity {
     requires_tls: bool,
+    /// Whether the node proves its identity, and demands a proof. A master needs no credentials of its own for that,
+    /// because it responds with the secret of the super user that its slave presents.
+    authenticates: bool,
     credentials: Option<Credentials>,
     access: Arc<AccessControl>,
 }
@@ -87,8 +91,9 @@ impl Transcript {
 impl PeerSecurity {
     pub(crate) fn new(config: &BrokerConfig, access: Arc<AccessControl>) -> Self {
         let has_certificate = config.tls.mode != TlsMode::Disabled && !config.tls.cert.is_empty();
-        let requires_tls = config.tls_client.enable || config.tls.mode == TlsMode::Enforcing || has_certificate;
-        Self { requires_tls, credentials: config.auth.inner.clone(), access }
+        let requires_tls = config.tls_client.is_enabled() || config.tls.mode == TlsMode::Enforcing || has_certificate;
+        let authenticates = config.auth.inner.is_some() || config.auth.authentication && !config.raft.enabled;
+        Self { requires_tls, authenticates, credentials: config.auth.inner.clone(), access }
     }
 
     /// Performs the dialing node's side of the handshake on a plaintext connection to `address`.
@@ -136,8 +141,7 @@ impl PeerSecurity {
 
     fn hello(&self) -> io::Result<Vec<u8>> {
         let mut hello = vec![0; 1 + NONCE_BYTES];
-        hello[0] =
-            (u8::from(self.requires_tls) * REQUIRES_TLS) | (u8::from(self.credentials.is_some()) * HAS_CREDENTIALS);
+        hello[0] = (u8::from(self.requires_tls) * REQUIRES_TLS) | (u8::from(self.authenticates) * HAS_CREDENTIALS);
         getrandom::fill(&mut hello[1..]).map_err(|error| io::Error::other(error.to_string()))?;
         Ok(hello)
     }
@@ -146,7 +150,7 @@ impl PeerSecurity {
     fn negotiate(&self, hello: &[u8]) -> io::Result<bool> {
         let flags = hello.first().filter(|_| hello.len() > NONCE_BYTES);
         let flags = flags.ok_or_else(|| io::Error::other("the peer's handshake is malformed"))?;
-        let missing = match (self.credentials.is_some(), flags & HAS_CREDENTIALS != 0) {
+        let missing = match (self.authenticates, flags & HAS_CREDENTIALS != 0) {
             (true, false) => "the peer",
             (false, true) => "this broker",
             _ => return Ok(self.requires_tls || flags & REQUIRES_TLS != 0),
@@ -191,7 +195,7 @@ impl PeerAcceptor {
             (true, Socket::Plain(stream)) => self.0.accept(stream).await?,
             (_, socket) => socket,
         };
-        if security.credentials.is_none() {
+        if !security.authenticates {
             return Ok(socket);
         }
         let transcript = Transcript([peer, own, socket.channel_binding()?.into()]);

@@ -1,10 +1,12 @@
 //! The replication port, on which slaves fetch the master's log or Raft peers exchange messages.
 //!
 //! The port accepts only allowlisted addresses (SEC-5): those in the settings, and Raft nodes that were added at run
-//! time. A Raft peer must also complete the handshake in `peer_handshake`. An accepted connection is served like any
+//! time. A Raft peer must also complete the handshake in `peer_handshake`, and so must a slave if authentication is enabled.
+//! An accepted connection is served like any
 //! other, except that its session decodes replication frames instead of requests.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -12,6 +14,7 @@ use std::time::{Duration, Instant};
 use skylark_broker::Broker;
 use skylark_core::config::{BrokerConfig, HostPattern, Role};
 use skylark_core::ids::ConnAddrs;
+use skylark_core::wire::ha::RAFT_MAGIC;
 use skylark_file_store::{LogReader, OsFileSystem};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -21,19 +24,23 @@ use crate::server::conn::Connection;
 use crate::server::engine::Engine;
 use crate::server::listen::{BindError, Listener};
 use crate::server::member_query::GroupView;
-use crate::server::peer_handshake::PeerAcceptor;
+use crate::server::peer_handshake::{PeerAcceptor, PeerSecurity};
 use crate::tls::Socket;
 
 /// Maximum number of connections whose host name lookups are still running. Each lookup occupies a thread, so further
 /// connections that need one are closed, and their peers retry.
 const MAX_RESOLVING: usize = 16;
-/// Maximum number of Raft handshakes in progress. Further connections are closed, and their peers retry.
+/// Maximum number of handshakes in progress. Further connections are closed, and their peers retry.
 pub(crate) const MAX_HANDSHAKES: usize = 64;
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum interval between two log lines about the same rejection.
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_mins(1);
 /// Maximum number of different rejections that are logged in that interval.
 const MAX_LOGGED_REJECTIONS: usize = 64;
+
+const UNAUTHENTICATED_SLAVE: &str = "authentication is enabled, and the slave presents no credentials; upgrade it and set \
+                                     innerClientAuthenticationCredentials, or for Apache's slaves set \
+                                     haAllowUnauthenticated=true on this broker";
 
 /// Logs rejected connections without repetition. A rejected peer retries several times a second.
 #[derive(Clone, Default)]
@@ -201,14 +208,44 @@ pub(crate) async fn bind_raft(config: &BrokerConfig) -> Result<Listener, BindErr
     Listener::bind(SocketAddr::new(local_ip(config), own_raft_port(config)), setting).await
 }
 
-/// Accepts and serves allowlisted peers until the task is dropped. A Raft node must pass a `handshake`.
+/// Authenticates a peer as the settings require. Returns `None` if the peer has only asked for the group's members.
+async fn authenticate(
+    handshake: &PeerAcceptor,
+    stream: TcpStream,
+    engine: &Engine<Broker<LogReader<OsFileSystem>>>,
+) -> io::Result<Option<Socket>> {
+    let is_raft = engine.read(|broker| broker.config().raft.enabled);
+    if !is_raft {
+        if !engine.read(|broker| broker.config().auth.authentication) {
+            return Ok(Some(Socket::Plain(stream)));
+        }
+        // Apache's protocol starts with a log offset, whose first byte is 0.
+        let mut first = [0];
+        if stream.peek(&mut first).await? == 0 {
+            return Ok(None);
+        }
+        if first[0] != RAFT_MAGIC[0] {
+            let is_refused = engine.read(|broker| broker.config().authenticates_replicas());
+            return if is_refused {
+                Err(io::Error::other(UNAUTHENTICATED_SLAVE))
+            } else {
+                Ok(Some(Socket::Plain(stream)))
+            };
+        }
+    }
+    let security = engine.read(|broker| PeerSecurity::new(broker.config(), broker.published_access()));
+    let view = || engine.read(|broker| GroupView::new(broker.config(), broker.raft_members()));
+    handshake.accept(&security, stream, view).await
+}
+
+/// Accepts and serves allowlisted peers until the task is dropped.
 pub(crate) async fn serve(
     listener: Listener,
     allowed: PeerAllowList,
-    handshake: Option<PeerAcceptor>,
+    handshake: PeerAcceptor,
     engine: Arc<Engine<Broker<LogReader<OsFileSystem>>>>,
 ) {
-    let (members, handshake) = (Arc::clone(&engine), handshake.map(Arc::new));
+    let (members, handshake) = (Arc::clone(&engine), Arc::new(handshake));
     let (permits, rejections) = (Arc::new(Semaphore::new(MAX_HANDSHAKES)), RejectionLog::default());
     let admit = move |stream: TcpStream, peer| {
         let Ok(local) = stream.local_addr() else { return };
@@ -216,23 +253,16 @@ pub(crate) async fn serve(
         let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
             return rejections.log(peer, "too many handshakes are in progress");
         };
-        let (engine, handshake, rejections) = (Arc::clone(&engine), handshake.clone(), rejections.clone());
+        let (engine, handshake, rejections) = (Arc::clone(&engine), Arc::clone(&handshake), rejections.clone());
         tokio::spawn(async move {
-            let socket = match handshake.zip(engine.peer_security()) {
-                None => Socket::Plain(stream),
-                Some((handshake, security)) => {
-                    let view = || engine.read(|broker| GroupView::new(broker.config(), broker.raft_members()));
-                    match tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(handshake.accept(&security, stream, view)))
-                        .await
-                    {
-                        Ok(Ok(Some(socket))) => socket,
-                        Ok(Ok(None)) => return,
-                        // A TCP health check connects and closes without sending anything.
-                        Ok(Err(error)) if error.kind() == std::io::ErrorKind::UnexpectedEof => return,
-                        Ok(Err(error)) => return rejections.log(peer, &error.to_string()),
-                        Err(_) => return rejections.log(peer, "the Raft handshake timed out"),
-                    }
-                }
+            let authenticated = Box::pin(authenticate(&handshake, stream, &engine));
+            let socket = match tokio::time::timeout(HANDSHAKE_TIMEOUT, authenticated).await {
+                Ok(Ok(Some(socket))) => socket,
+                Ok(Ok(None)) => return,
+                // A TCP health check connects and closes without sending anything.
+                Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => return,
+                Ok(Err(error)) => return rejections.log(peer, &error.to_string()),
+                Err(_) => return rejections.log(peer, "the handshake timed out"),
             };
             drop(permit);
             debug!(%peer, "accepted a replication connection");

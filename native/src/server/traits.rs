@@ -2,7 +2,6 @@
 //! requests.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use skylark_broker::Broker;
 use skylark_broker::metrics::prometheus::Metrics;
@@ -51,10 +50,12 @@ pub trait ServerMachine: Machine<LogSlice: Send> + Send + 'static {
     fn replication_ip(&self) -> Option<IpAddr> {
         None
     }
-    /// Returns the security settings for Raft connections, or `None` if the server is not a Raft node.
-    fn peer_security(&self) -> Option<PeerSecurity> {
+    /// Returns the settings for the handshake on a replication connection that this server opens, if there is one.
+    fn dialer_security(&self) -> Option<PeerSecurity> {
         None
     }
+    /// Replaces the facts that only the driver knows, which the server reports to `skylark status`.
+    fn set_driver_info(&mut self, _: Vec<(String, String)>) {}
 }
 
 /// Executes a state machine's storage requests.
@@ -101,14 +102,21 @@ where
     fn replication_ip(&self) -> Option<IpAddr> {
         Some(replication_port::local_ip(self.config()))
     }
-    fn peer_security(&self) -> Option<PeerSecurity> {
-        self.config().raft.enabled.then(|| PeerSecurity::new(self.config(), Arc::clone(self.access())))
+    fn dialer_security(&self) -> Option<PeerSecurity> {
+        let has_handshake = self.config().raft.enabled || self.authenticates_to_master();
+        has_handshake.then(|| PeerSecurity::new(self.config(), self.published_access()))
+    }
+    fn set_driver_info(&mut self, entries: Vec<(String, String)>) {
+        Broker::set_driver_info(self, entries);
     }
 }
 
 impl ServerMachine for NameServer {
     fn unready_reason(&self, now: Now, _: Registration) -> Option<&'static str> {
         NameServer::unready_reason(self, now)
+    }
+    fn set_driver_info(&mut self, entries: Vec<(String, String)>) {
+        NameServer::set_driver_info(self, entries);
     }
     fn max_connections(&self) -> usize {
         self.config().max_connections

@@ -105,10 +105,6 @@ pub(super) fn log_event(event: &ServerEvent) {
             "subscription conflict: consumers in this group have different subscriptions and will miss messages; use the same subscription for all of them"
         ),
         ServerEvent::AccessChanged(access) => info!(users = access.users().len(), "loaded users and ACLs"),
-        ServerEvent::InitialPasswordOutdated { deleted_users } => warn!(
-            ?deleted_users,
-            "this NameServer accepted a former initial password while it had no users and no brokers; check its KV configuration, and remove initAuthenticationUser from its settings"
-        ),
         ServerEvent::Repaired { at, len } => {
             warn!(position = at.0, length = len, "repaired a corrupt range of the commit log");
         }

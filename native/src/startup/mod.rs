@@ -2,8 +2,9 @@
 
 mod events;
 mod store_options;
+pub(crate) mod users;
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -24,6 +25,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use self::events::log_event;
+use self::users::{check_restored_users, warn_of_missing_permissions};
 use crate::clock::Clock;
 use crate::server::acl::SharedAcl;
 use crate::server::engine::Engine;
@@ -37,7 +39,7 @@ use crate::server::http::topics::{BrokerTopics, Changes, Topics};
 use crate::server::listen::Listener;
 use crate::server::peer_handshake::PeerAcceptor;
 use crate::server::replication_port;
-use crate::tls::Connector;
+use crate::tls::{Connector, expiry};
 
 /// Timeout for a graceful shutdown, for store recovery after a shutdown signal, and for the first registration with a
 /// NameServer.
@@ -53,7 +55,7 @@ pub(crate) fn initial_acl(auth: &AuthConfig, users: &Users) -> Result<Arc<Shared
     auth.check(users.len()).map_err(CommandError::Usage)?;
     let acl = Arc::new(SharedAcl::with_tokens(&auth.tokens).map_err(CommandError::Usage)?);
     if auth.authentication {
-        acl.set(&Arc::new(AccessControl::new(auth.clone(), "", users.clone())));
+        acl.set(&Arc::new(AccessControl::awaiting_users(auth.clone(), users.clone())));
     }
     Ok(acl)
 }
@@ -147,6 +149,12 @@ fn advertised_address(configured: &str, port: u16) -> String {
     }
 }
 
+/// Returns the address for offset message IDs, from which Apache's tools learn where to ask for a message.
+fn id_address(advertised: &str, bound: SocketAddr) -> Option<SocketAddr> {
+    let resolve = || advertised.to_socket_addrs().ok()?.find(SocketAddr::is_ipv4);
+    advertised.parse().ok().or_else(|| bound.ip().is_unspecified().then(resolve).flatten())
+}
+
 fn open_blocking(dir: &Path, options: store::Options, is_slave: bool) -> Result<LoadedStore, CommandError> {
     let (started, mut last_report) = (Instant::now(), 0);
     let opened = store::open(OsFileSystem::default(), dir, options, |progress| {
@@ -233,6 +241,8 @@ impl RunningBroker {
             )));
         }
         check_promotion(&config, &tables, recovered.end.0)?;
+        check_restored_users(&mut config, &tables.users)?;
+        warn_of_missing_permissions(&config.auth, &tables.users);
         let (dir, is_replica) =
             (Path::new(&config.store_dir), config.raft.enabled || config.role == skylark_core::config::Role::Slave);
         store::resync::record_role(&OsFileSystem::default(), dir, is_replica, recovered.end).map_err(|error| {
@@ -243,12 +253,12 @@ impl RunningBroker {
         config.follows_catalog = true;
         let bound = listener.address();
         config.advertise = config.advertise.map(|configured| advertised_address(&configured, bound.port()));
-        config.host = config.advertise.as_ref().and_then(|address| address.parse().ok()).unwrap_or(bound);
+        config.host = config.advertise.as_deref().and_then(|address| id_address(address, bound)).unwrap_or(bound);
         // With sync flush or Raft, the response to a send waits for a log flush. In that case each connection's task
         // runs the flush itself instead of handing it to a background thread.
         let (flush_inline, allowed) =
             (config.acks_after_flush(), replication_port::PeerAllowList::from_config(&config));
-        let handshake = config.raft.enabled.then(PeerAcceptor::new).transpose()?;
+        let handshake = replication.is_some().then(PeerAcceptor::new).transpose()?;
         let advertised = config.advertise.clone();
         let (directory, listener) =
             (Directory::of_broker(&config, tls.clone()), listener.with_proxies(&config.trusted_proxies));
@@ -275,6 +285,9 @@ impl RunningBroker {
         let engine =
             Engine::start(machine, Some(Arc::new(backend.clone())), flush_inline, clock, tls, Box::new(on_event));
         engine.with_machine(|machine, _| machine.measure_disk_usage());
+        if let Some(acceptor) = listener.tls() {
+            expiry::report(acceptor.expiries(), Arc::downgrade(&engine));
+        }
         tokio::spawn(follow_settings(Arc::downgrade(&engine), settings_changes, front_door_tx));
         let grpc = GrpcBroker::new(&engine, router.acl(), &directory);
         let listener = listener.with_send_routes(SendRoutes::new(&engine, &forwarder));
@@ -287,7 +300,7 @@ impl RunningBroker {
             drop(tokio::time::timeout(USERS_TIMEOUT, registration.wait_for(|is_done| *is_done || !awaits_users)).await);
             serve.await;
         });
-        if let Some(listener) = replication {
+        if let Some((listener, handshake)) = replication.zip(handshake) {
             tokio::spawn(replication_port::serve(listener, allowed, handshake, Arc::clone(&engine)));
         }
         Ok(Self {

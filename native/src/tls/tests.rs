@@ -109,7 +109,7 @@ fn enforcing_mode_rejects_plaintext_and_explains_over_http() {
     http.write_all(requests.as_bytes()).expect("writes");
     let _ = http.read_to_string(&mut response);
     assert!(response.starts_with("HTTP/1.1 200 ") && response.ends_with("\r\n\r\nok\n"), "{response}");
-    assert!(responds(&mut connect_tls(&server, &TlsClient { enable: true, ..TlsClient::default() })));
+    assert!(responds(&mut connect_tls(&server, &TlsClient { enable: true, verify: false, ..TlsClient::default() })));
 }
 
 #[test]

@@ -140,18 +140,13 @@ impl FileSystem for OsFileSystem {
         if create {
             self.check_writable()?;
         }
-        // Files that contain secrets are accessible only to their owner (SEC-13).
-        let name = path.file_name().unwrap_or_default().as_encoded_bytes();
-        let secret =
-            ["users.json", "replica.json", "catalog.json"].iter().any(|file| name.starts_with(file.as_bytes()));
-        let mode = if secret { 0o600 } else { 0o666 };
         let mut options = OpenOptions::new();
         let file = options
             .read(true)
             .write(!self.read_only)
             .create(create)
             .truncate(false)
-            .mode(mode)
+            .mode(0o600)
             .open(path)
             .map_err(diagnose(path))?;
         Ok(OsFile { file, map: OnceLock::new(), map_warning: Once::new() })

@@ -3,6 +3,7 @@
 import { createHmac, generateKeyPairSync, sign } from "node:crypto";
 
 export const SECRET = "0123456789abcdef0123456789abcdef";
+const ISSUER = "https://id.example";
 
 /** Options that let token holders do anything with topics, at any rate. */
 export const OPEN_ACCESS = {
@@ -25,7 +26,7 @@ export const OPEN_ACCESS = {
  * @param {object} [claims]
  */
 export function tokenFor(sub, seconds = 600, claims = {}) {
-  const signed = encode({ alg: "HS256" }, { sub, exp: Date.now() / 1000 + seconds, ...claims });
+  const signed = encode({ alg: "HS256" }, { iss: ISSUER, sub, exp: Date.now() / 1000 + seconds, ...claims });
   return `${signed}.${createHmac("sha256", SECRET).update(signed).digest("base64url")}`;
 }
 
@@ -37,11 +38,15 @@ export function publicKeyTokens() {
     EdDSA: generateKeyPairSync("ed25519"),
   });
   const tokens = pairs.map(([alg, { privateKey: key }]) => {
-    const signed = encode({ alg }, { sub: alg, exp: Date.now() / 1000 + 600 });
+    const signed = encode({ alg }, { iss: ISSUER, sub: alg, exp: Date.now() / 1000 + 600 });
     const signature = sign(alg === "EdDSA" ? null : "sha256", Buffer.from(signed), { key, dsaEncoding: "ieee-p1363" });
     return `${signed}.${signature.toString("base64url")}`;
   });
-  return { jwks: { keys: pairs.map(([, { publicKey }]) => publicKey.export({ format: "jwk" })) }, tokens };
+  return {
+    issuer: ISSUER,
+    jwks: { keys: pairs.map(([, { publicKey }]) => publicKey.export({ format: "jwk" })) },
+    tokens,
+  };
 }
 
 /** @type {(...parts: object[]) => string} */

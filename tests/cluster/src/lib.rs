@@ -2,6 +2,8 @@
 //! Real sessions split and decode the bytes, and time jumps to the next deadline.
 #![allow(clippy::missing_panics_doc, reason = "the kit fails a test by panicking")]
 
+mod requests;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -22,6 +24,8 @@ use skylark_store::light::LightWrite;
 use skylark_store::memory::{ChunkSlice, MemoryStore};
 use skylark_store::recovery::{RecoveredStore, Recovery, RecoveryStep, StoreInventory};
 use skylark_store::{CacheMiss, ReadResult, SavedTables, Store as _, StoreRequest, Table};
+
+pub use self::requests::complete_request;
 
 /// The state machine that runs on a node.
 pub enum Node {

@@ -70,6 +70,11 @@ impl Cluster {
         self.dir.join("deploy/secrets/ca.pem").display().to_string()
     }
 
+    pub fn prometheus_password(&self) -> String {
+        let password = std::fs::read_to_string(self.dir.join("deploy/secrets/prometheus.password"));
+        password.expect("read the password").trim().into()
+    }
+
     /// Starts a container at a new IP address, and publishes its names.
     pub fn start(&mut self, at: usize) {
         self.network.change_address(at);

@@ -4,4 +4,4 @@ mod calls;
 mod cluster;
 mod connections;
 mod limits;
-mod support;
+pub mod support;

@@ -49,7 +49,7 @@ fn bearer(tmp: &TempDir, subject: &str, ttl: &str) -> String {
 }
 
 fn operator(server: &Server) -> String {
-    format!("Authorization: Bearer {}", server.playground.split_once("#token=").expect("a token in the URL").1)
+    format!("Authorization: Bearer {}", server.token)
 }
 
 #[test]

@@ -243,10 +243,10 @@ fn keys_are_fetched_over_https_only_from_a_trusted_server() {
     let issuer = Server::start_node(&tmp, &args);
 
     let expiry = SystemTime::now().duration_since(UNIX_EPOCH).expect("a time").as_secs() + 600;
-    let parts = [json!({ "alg": "EdDSA", "kid": "k" }), json!({ "sub": "alice", "exp": expiry })];
+    let parts = [json!({ "alg": "EdDSA", "kid": "k" }), json!({ "iss": "i", "sub": "alice", "exp": expiry })];
     let message = parts.map(|part| base64_url(part.to_string().as_bytes())).join(".");
     let token = format!("{message}.{}", base64_url(&key.sign(message.as_bytes()).expect("a signature")));
-    let config = write_config(&tmp, &format!("tokenJwks=https://{}/jwks.json\n", issuer.namesrv));
+    let config = write_config(&tmp, &format!("tokenIssuer=i\ntokenJwks=https://{}/jwks.json\n", issuer.namesrv));
     let other = TempDir::new();
     write_certificates(&other, vec!["127.0.0.1".into()]);
     for (roots, reason) in [(&tmp, "(tokenRole) does not exist"), (&other, "has not loaded its signing keys")] {
@@ -266,13 +266,14 @@ fn incomplete_token_settings_fail_at_startup_with_the_remedy() {
     for (settings, remedy) in [
         (
             format!("tokenSecret={SECRET}\ntokenRole=web"),
-            "set authenticationEnabled=true and authorizationEnabled=true",
+            "set authenticationEnabled=true, and remove authorizationEnabled=false",
         ),
         (format!("{USERS}tokenSecret={SECRET}\ntokenRole="), "set tokenRole"),
         (format!("{USERS}tokenSecret={SECRET}\ntokenRole=admin"), "choose another user"),
         (format!("{USERS}tokenSecret={}", &SECRET[..31]), "at least 32 bytes"),
         (format!("{USERS}tokenSecret=\"{SECRET}\""), "remove the quotes"),
-        (format!("{USERS}tokenJwks={store}/missing.json"), "cannot load the tokenJwks file"),
+        (format!("{USERS}tokenJwks={store}/missing.json"), "set tokenIssuer"),
+        (format!("{USERS}tokenIssuer=i\ntokenJwks={store}/missing.json"), "cannot load the tokenJwks file"),
         (USERS.to_owned(), "set tokenSecret or tokenJwks"),
     ] {
         std::fs::write(&path, &settings).expect("write the configuration file");
@@ -342,9 +343,12 @@ fn room_is_lost_at_a_refresh_and_a_disconnect_outlasts_a_restart() {
 }
 
 #[test]
-fn key_set_without_an_issuer_is_reported_and_its_absence_is_temporary() {
+fn absence_of_the_key_set_is_temporary() {
     let (tmp, silent) = (TempDir::new(), std::net::TcpListener::bind("127.0.0.1:0").expect("a free port"));
-    let config = write_config(&tmp, &format!("tokenJwks=http://{}/\n", silent.local_addr().expect("an address")));
+    let config = write_config(
+        &tmp,
+        &format!("tokenIssuer=https://id.example\ntokenJwks=http://{}/\n", silent.local_addr().expect("an address")),
+    );
     let server = Server::start(&tmp, &Options::default().with(&["-c", &config]));
     drop(silent);
     let (mut stream, mut status) = (TcpStream::connect(&server.broker).expect("connect"), [0; 12]);
@@ -352,5 +356,4 @@ fn key_set_without_an_issuer_is_reported_and_its_absence_is_temporary() {
     let request = format!("GET /topics/a HTTP/1.1\r\nHost: 127.0.0.1\r\nAuthorization: Bearer {token}\r\n\r\n");
     stream.write_all(request.as_bytes()).and_then(|()| stream.read_exact(&mut status)).expect("a response");
     assert_eq!(&status, b"HTTP/1.1 503");
-    assert!(server.stderr().contains("set tokenIssuer"));
 }

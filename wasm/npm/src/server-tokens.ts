@@ -50,8 +50,11 @@ export class TokenVerifier {
       verifier.#secret = await crypto.subtle.importKey("raw", bytes, ALGORITHMS.HS256, false, ["verify"]);
     }
     if (jwks !== undefined) verifier.#keys = await KeySet.open(jwks);
-    if (jwks !== undefined && options.issuer === undefined) {
-      console.warn("skylark-mq: tokens.jwks accepts tokens of every issuer that shares these keys; set tokens.issuer");
+    if (jwks !== undefined && !options.issuer) {
+      throw invalid(
+        "tokens.issuer",
+        "the `iss` claim of your tokens, because other issuers may share the keys in jwks",
+      );
     }
     return verifier;
   }

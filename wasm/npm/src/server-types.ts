@@ -32,7 +32,7 @@ export interface BrokerOptions {
 /** The bytes of an archive from `export` or `skylark store export`. */
 export type ArchiveSource = Uint8Array | ReadableStream<Uint8Array> | AsyncIterable<Uint8Array>;
 
-/** The keys and the role for tokens (JWTs). Set `secret`, `jwks` or both. */
+/** The keys and the role for tokens (JWTs). Set `secret`, or `jwks` with `issuer`, or all three. */
 export interface TokenOptions {
   /** The key for HS256: random text of at least 32 bytes. */
   secret?: string | undefined;

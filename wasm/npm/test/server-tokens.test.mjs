@@ -108,6 +108,7 @@ test("unsafe or misspelled token options are refused", async () => {
   const [policy] = OPTIONS.policies;
   for (const [changes, message] of [
     [{ secret: undefined, jwks: undefined }, /a secret or a jwks/],
+    [{ issuer: undefined }, /tokens.issuer/],
     [{ secret: "short" }, /at least 32 bytes/],
     [{ jwks: "http://id.example/keys" }, /use https/],
     [{ jwks: "keys.json" }, /pass its parsed JSON/],

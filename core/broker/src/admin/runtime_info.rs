@@ -17,6 +17,11 @@ use crate::metrics::counters::{Amount, BrokerCounter, Window};
 use crate::{Broker, HandlerResult, Status};
 
 impl<S: Store> Broker<S> {
+    /// Replaces the runtime info that only the driver knows, such as the expiry of its certificates.
+    pub fn set_driver_info(&mut self, entries: Vec<(String, String)>) {
+        self.statistics.driver_info = entries;
+    }
+
     /// Handles a runtime info request.
     pub(crate) fn broker_info(&mut self, now: Now) -> HandlerResult<S::LogSlice> {
         if self.tables.topics.has_retentions() {
@@ -66,6 +71,9 @@ impl<S: Store> Broker<S> {
         }
         if let count @ 1.. = self.log.kept().corrupt.len() {
             add("corruptKeptFiles", count.to_string());
+        }
+        for (key, value) in &self.statistics.driver_info {
+            add(key, value.clone());
         }
         let unserved = self.clients.unserved.describe(now.mono);
         if !unserved.is_empty() {

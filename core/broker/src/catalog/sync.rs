@@ -7,7 +7,7 @@ use skylark_core::catalog::{HAS_CATALOG, WATCH_MS, seal};
 use skylark_core::ids::{ConnId, RequestId};
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::prelude::*;
-use skylark_core::wire::body::catalog::{Head, Kind, Report, SyncRequest, SyncResponse};
+use skylark_core::wire::body::catalog::{Head, Kind, Report, SyncRequest, SyncResponse, Text};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Body, CatalogRequest, Request};
 use skylark_core::wire::response::Response;
@@ -94,6 +94,7 @@ impl<S: Store> Broker<S> {
             stamp: self.tables.catalog.stamp(with_users),
             is_owner: self.is_catalog_owner(),
             store: self.catalog.store.mark.clone().filter(|_| link.is_store_checked),
+            initial_user: self.replaced_initial_user().filter(|_| with_users),
             ..SyncRequest::default()
         };
         let link = &mut self.catalog.links[at];
@@ -191,6 +192,13 @@ impl<S: Store> Broker<S> {
         }
         self.notify_outdated_routes();
         Ok(())
+    }
+
+    /// Returns the value of the initial user if it no longer accepts the initial password.
+    fn replaced_initial_user(&self) -> Option<Text> {
+        let users = self.tables.access.users();
+        let initial = self.config.auth.initial_user.as_ref().filter(|initial| !users.accepts(initial))?;
+        Some(users.value(&initial.access_key).unwrap_or_default())
     }
 
     /// Checks that this broker may take a NameServer's catalog, whose definitions replace the broker's own.

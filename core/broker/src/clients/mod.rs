@@ -37,6 +37,8 @@ pub struct Clients {
     pub addrs: OrdMap<ConnId, ConnAddrs>,
     /// The principal of each authenticated connection.
     pub principals: OrdMap<ConnId, Principal>,
+    /// The value of `Broker::awaits_users` when the driver last got the users.
+    pub awaits_users: bool,
     pub groups: ConnectedGroups,
     pub rebalances: rebalances::Rebalances,
     pub filters: FilterCache,

@@ -213,6 +213,8 @@ pub struct Statistics {
     total: [WindowedCounter; 6],
     /// The broker's start time.
     pub started: Now,
+    /// Facts that only the driver knows, for the runtime info.
+    pub driver_info: Vec<(String, String)>,
     /// Number of failed sends: those refused with `SERVICE_NOT_AVAILABLE`, those that timed out, and those whose
     /// outcome is unknown.
     pub failed: u64,
@@ -246,7 +248,7 @@ pub struct Statistics {
 impl Statistics {
     pub fn new(started: Now) -> Self {
         let times = core::array::from_fn(|_| VecDeque::from([started.wall]));
-        Self { started, times, day: started.wall.0.div_euclid(DAY_MS), ..Self::default() }
+        Self { started, driver_info: Vec::new(), times, day: started.wall.0.div_euclid(DAY_MS), ..Self::default() }
     }
 
     /// Returns the total of all messages stored since startup.

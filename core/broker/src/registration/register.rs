@@ -72,7 +72,7 @@ impl<S: Store> Broker<S> {
         let closed = self.links.namesrvs.iter_mut().find(|n| n.conn() == Some(conn));
         if let Some(namesrv) = closed {
             if namesrv.registered_version.is_none() && !self.stopping {
-                let hint = if self.config.tls_client.enable {
+                let hint = if self.config.tls_client.is_enabled() {
                     "if it requires client certificates, check tls.client.certPath"
                 } else {
                     "if it has tls.server.mode=enforcing, set tls.enable=true on this broker"

@@ -24,7 +24,12 @@ impl AuthWorld {
     /// Creates a broker where Alice may use topic `T`, Bob may use topic `Other`, and both may consume as group `G`.
     fn new(authorization: bool) -> Self {
         let initial_user = Some(Credentials::new("admin", "12345678"));
-        let auth = AuthConfig { authentication: true, authorization, initial_user, ..AuthConfig::default() };
+        let auth = AuthConfig {
+            authentication: true,
+            authorization: Some(authorization),
+            initial_user,
+            ..AuthConfig::default()
+        };
         let mut world = Self(World::new(BrokerConfig { auth, ..BrokerConfig::default() }));
         for (name, topic) in [("alice", "T"), ("bob", "Other")] {
             world.0.request(Request::Auth(Auth::CreateUser { name, user: Body(br#"{"password":"s3cret"}"#) }));

@@ -434,7 +434,7 @@ fn the_host_checks_the_topic_of_a_receive_unless_the_client_names_its_lite_topic
         group.name = "lite".into();
         group.attributes = [("+lite.bind.topic".into(), "parent".into())].into();
     });
-    let config = AuthConfig { authentication: true, authorization: true, ..AuthConfig::default() };
+    let config = AuthConfig { authentication: true, ..AuthConfig::default() };
     let mut access = Arc::new(AccessControl::new(config, "c", Users::default()));
     let policies = br#"{"policies":[{"entries":[{"resource":"Group:*","actions":["Sub"],"decision":"Allow"}]}]}"#;
     for request in [

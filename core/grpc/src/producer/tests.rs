@@ -220,7 +220,7 @@ fn a_missing_topic_is_created_only_if_the_settings_and_the_acl_allow_it() {
 
     let host = TestHost::new();
     host.add_topic("typed", 1, "FIFO");
-    let config = AuthConfig { authentication: true, authorization: true, ..AuthConfig::default() };
+    let config = AuthConfig { authentication: true, ..AuthConfig::default() };
     host.world.borrow_mut().access = Arc::new(AccessControl::new(config, "c", Users::default()));
     assert_eq!(code(&host, [message("T", "id", PLAIN)]), Code::Unauthorized);
     assert_eq!(host.view(|broker| broker.topic("T")), None);

@@ -309,7 +309,7 @@ fn a_client_without_permission_neither_joins_a_group_nor_receives() {
     let host = TestHost::new();
     host.add_topic("T", 1, "");
     host.send([message("T", "a", |_| {})]);
-    let config = AuthConfig { authentication: true, authorization: true, ..AuthConfig::default() };
+    let config = AuthConfig { authentication: true, ..AuthConfig::default() };
     let strict = Arc::new(AccessControl::new(config, "c", Users::default()));
     let open = core::mem::replace(&mut host.world.borrow_mut().access, strict);
     assert_eq!(write(&host, None, Command::Settings(java_consumer())).unwrap_err().code, GrpcCode::Unauthenticated);

@@ -47,7 +47,7 @@ impl Kind {
 }
 
 /// The value of an item: a JSON object for a user, group or topic, and plain text otherwise.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Text(pub Arc<str>);
 
 impl Text {
@@ -199,6 +199,8 @@ objects! {
         is_owner: bool = "isOwner",
         /// Replaces the mark of the broker's name.
         store: Option<StoreMark> = "store",
+        /// The broker's value of the initial user, if that no longer accepts the initial password. Empty after a deletion.
+        initial_user: Option<Text> = "initialUser",
     }
 
     /// The response to `SYNC_CATALOG`.

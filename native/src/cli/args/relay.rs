@@ -23,11 +23,14 @@ pub(crate) struct RelayArgs {
     /// Use TLS when relaying the playground or gRPC calls to brokers.
     #[arg(long)]
     relay_tls: bool,
-    /// CAs (PEM) for --relay-tls; without it, brokers are not verified.
-    #[arg(long, value_name = "FILE", value_parser = parse_string, requires = "relay_tls")]
+    /// Like --relay-tls, with these CAs (PEM) instead of the system's.
+    #[arg(long, value_name = "FILE", value_parser = parse_string)]
     relay_tls_ca: Option<String>,
+    /// Without --relay-tls-ca, `false` accepts any certificate.
+    #[arg(long, value_name = "BOOL", hide_possible_values = true)]
+    relay_tls_verify: Option<bool>,
     /// Client certificate (PEM) that the relay presents to brokers.
-    #[arg(long, value_name = "FILE", value_parser = parse_string, requires_all = ["relay_tls", "relay_tls_key"])]
+    #[arg(long, value_name = "FILE", value_parser = parse_string, requires = "relay_tls_key")]
     relay_tls_cert: Option<String>,
     /// Private key (PEM) for --relay-tls-cert.
     #[arg(long, value_name = "FILE", value_parser = parse_string, requires = "relay_tls_cert")]
@@ -36,7 +39,7 @@ pub(crate) struct RelayArgs {
 
 impl RelayArgs {
     pub(crate) fn is_set(&self) -> bool {
-        self.relay_tls || !self.allow.is_empty()
+        self.relay_tls || self.relay_tls_ca.is_some() || !self.allow.is_empty()
     }
 
     /// Returns the relay for a NameServer that `command` starts on `listen`.
@@ -53,7 +56,8 @@ impl RelayArgs {
         }
         let [trust, cert, key] = [&self.relay_tls_ca, &self.relay_tls_cert, &self.relay_tls_key]
             .map(|path| path.clone().unwrap_or_default());
-        let tls = Connector::new(&TlsClient { enable: self.relay_tls, verify: false, trust, cert, key })?;
+        let verify = self.relay_tls_verify.unwrap_or(true);
+        let tls = Connector::new(&TlsClient { enable: self.relay_tls, verify, trust, cert, key })?;
         Ok(Relay { command, allowed, tls, tls_flag: "--relay-tls", requires_tls: mode == TlsMode::Enforcing })
     }
 }

@@ -21,7 +21,7 @@ use crate::server::listen::Listener;
 use crate::server::replication_port;
 use crate::server::reserved_port::ReservedPort;
 use crate::startup::{self, RunningBroker};
-use crate::tls::{Acceptor, Connector};
+use crate::tls::Connector;
 
 /// Options for `skylark broker`.
 #[derive(Clone, Debug, Args)]
@@ -71,7 +71,7 @@ impl Broker {
         let listen = SocketAddr::new(config.listen_ip, config.listen_port);
         self.server.check_exposure(&[listen], &config.auth, &config.tls)?;
         front_door::check(&config).map_err(CommandError::Usage)?;
-        let tls = Acceptor::start(&config.tls)?;
+        let tls = self.server.broker_tls(&config)?;
         let mut listener = Listener::bind_broker(listen, config.vip_port, "--listen").await?.with_tls(tls.clone());
         bound.reserved.extend(listener.take_reserved());
         let (listener, mut replication) = replication_port::bind(&mut config, listener).await?;
@@ -86,7 +86,7 @@ impl Broker {
         let opened = startup::open_store(&config, &mut shutdown).await?;
         let acl = startup::initial_acl(&config.auth, opened.users())?;
         let rotate_token = self.server.new_token && !restart.has_run;
-        let token = load_token(Some(Path::new(&config.store_dir)), rotate_token)?;
+        let token = load_token(Some(Path::new(&config.store_dir)), rotate_token, config.auth.authentication)?;
         let router = HttpRouter::new(false, token.clone(), vec![], &self.server.origin);
         let router = router.with_consoles(&config.namesrvs);
         let router = Arc::new(router.with_advertised(config.advertise.as_deref()).with_acl(&acl));

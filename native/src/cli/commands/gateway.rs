@@ -61,7 +61,7 @@ impl Gateway {
         self.server.check_exposure(&[self.listen], &AuthConfig::default(), &TlsServer::default())?;
         let listener = Listener::bind(self.listen, "--listen").await?;
         let address = listener.address();
-        let token = load_token(self.dir.as_deref(), self.server.new_token)?;
+        let token = load_token(self.dir.as_deref(), self.server.new_token, self.users)?;
         let acl = Arc::new(SharedAcl::default());
         if self.users {
             // With an ACL set, the HTTP router no longer requires the playground token from browser clients. The
@@ -86,8 +86,8 @@ impl Gateway {
         });
         tokio::spawn(listener.serve_with(Arc::clone(&budgets), Arc::new(router), Box::new(budgets), remoting));
         assets.warn_if_missing();
-        let url = playground_url(&connect_address(address).to_string(), TlsMode::Disabled, &token)
-            .replace("/#", "/?gateway#");
+        let url = playground_url(&connect_address(address).to_string(), TlsMode::Disabled, &token, self.users);
+        let url = if self.users { url + "?gateway" } else { url.replace("/#", "/?gateway#") };
         if self.server.json {
             serve::print_ready_json(&[("gateway", &connect_address(address).to_string()), ("playground", &url)]);
         } else {

@@ -24,7 +24,7 @@ use crate::server::http::assets::Assets;
 use crate::server::http::topics::Topics;
 use crate::server::listen::Listener;
 use crate::startup::{self, start_namesrv};
-use crate::tls::Acceptor;
+use crate::tls::{Acceptor, OwnAddress, expiry};
 
 /// Options for `skylark namesrv`.
 #[derive(Debug, Args)]
@@ -60,16 +60,22 @@ impl Namesrv {
         self.server.check_exposure(&[listen], &config.auth, &config.tls)?;
         let relay =
             self.relay.build(if self.server.attached { "cluster" } else { "namesrv" }, listen, config.tls.mode)?;
-        let listener = Listener::bind(listen, "--listen").await?.with_tls(Acceptor::start(&config.tls)?);
+        let own = OwnAddress { hosts: self.server.hosts(config.listen_ip, None), ..OwnAddress::default() };
+        let listener = Listener::bind(listen, "--listen").await?.with_tls(Acceptor::start_at(&config.tls, own)?);
         let store = self.dir.as_deref().map(NamesrvStore::open).transpose()?;
-        let (address, token) = (listener.address(), load_token(self.dir.as_deref(), self.server.new_token)?);
+        let address = listener.address();
+        let token = load_token(self.dir.as_deref(), self.server.new_token, config.auth.authentication)?;
         let acl = startup::initial_acl(&config.auth, &Users::default())?;
         let router = HttpRouter::new(true, token.clone(), vec![address], &self.server.origin).with_acl(&acl);
         let assets = self.www.map_or(Assets::Embedded, Assets::Dir);
         let router = Arc::new(router.with_assets(assets.clone()).with_relayed_networks(self.relay.allow));
-        let url = playground_url(&connect_address(address).to_string(), config.tls.mode, &token);
+        let url =
+            playground_url(&connect_address(address).to_string(), config.tls.mode, &token, config.auth.authentication);
         let listener = listener.with_proxies(&config.trusted_proxies);
         let engine = start_namesrv(config, store, Arc::clone(&router))?;
+        if let Some(acceptor) = listener.tls() {
+            expiry::report(acceptor.expiries(), Arc::downgrade(&engine));
+        }
         let forwarder = Forwarder::for_relay(Directory::of_namesrv(&engine), relay);
         let grpc = GrpcNamesrv { forwarder: Arc::clone(&forwarder), acl, message_broker: None.into() };
         let (listener, relay) =

@@ -44,7 +44,7 @@ use crate::server::http::topics::Topics;
 use crate::server::listen::Listener;
 use crate::server::replication_port;
 use crate::startup::{self, RunningBroker, start_namesrv};
-use crate::tls::{Acceptor, Connector};
+use crate::tls::Connector;
 
 /// Options for `skylark up`.
 #[derive(Clone, Debug, Args)]
@@ -52,8 +52,8 @@ use crate::tls::{Acceptor, Connector};
     after_help = "Examples:\n  skylark up --dir ./data\n  skylark up --peers 10.0.0.1,10.0.0.2,10.0.0.3 --insecure\n  \
     skylark up --namesrv 127.0.0.1:0 --broker 127.0.0.1:0 --json\n  \
     skylark up --bridge-name shop-17 --bridge-to tls://mq.example.org --bridge-out orders\n\n\
-    Point any RocketMQ client at the NameServer address. The playground URL contains an access token,\n\
-    which is saved in the data directory so that open tabs survive a restart. --new-token replaces it,\n\
+    Point any RocketMQ client at the NameServer address. The playground's access token is in\n\
+    skylark/token of the data directory, and without users also in its URL. --new-token replaces it,\n\
     and SKYLARK_TOKEN sets your own (at least 16 characters from A-Z, a-z, 0-9, - and _)."
 )]
 pub(crate) struct Up {
@@ -95,7 +95,7 @@ impl Up {
         let bridge = std::mem::take(&mut settings.bridge).prepare_if_set().map_err(CommandError::Usage)?;
         let broker = SocketAddr::new(settings.config.listen_ip, settings.config.listen_port);
         self.server.check_exposure(&[namesrv, broker], &settings.config.auth, &settings.config.tls)?;
-        let tls = Acceptor::start(&settings.config.tls)?;
+        let tls = self.server.broker_tls(&settings.config)?;
         let (connector, relay) = if let Some(peers) = &peers {
             self.check_peer(&settings.config, bridge.is_some()).map_err(CommandError::Usage)?;
             let connector = Connector::new(&settings.config.tls_client)?;
@@ -139,7 +139,7 @@ impl Up {
             pair_with_namesrv(&mut config, namesrv, broker)?
         };
         let dir = Path::new(&config.store_dir);
-        let token = load_token(Some(dir), self.server.new_token && !restart.has_run)?;
+        let token = load_token(Some(dir), self.server.new_token && !restart.has_run, config.auth.authentication)?;
         let broker_acl = startup::initial_acl(&config.auth, opened.users())?;
         // A new Raft node gets its users only after it has copied the log, but its NameServer gets them at once.
         let namesrv_acl =
@@ -162,7 +162,7 @@ impl Up {
             broker: public(broker),
             summary: serve::summary(&config),
             grpc: grpc.map(public),
-            playground: playground_url(&public(namesrv), config.tls.mode, &token),
+            playground: playground_url(&public(namesrv), config.tls.mode, &token, config.auth.authentication),
             client_flags: client_flags(&config),
             bridge: bridge.as_ref().map(PreparedBridge::summary),
             front_door: None,
@@ -302,7 +302,8 @@ impl Ready {
 fn client_flags(config: &BrokerConfig) -> String {
     let is_enforcing = config.tls.mode == TlsMode::Enforcing;
     let flags = [
-        (is_enforcing, " --tls"),
+        (is_enforcing && config.tls.cert.is_empty(), " --tls --tls-verify false"),
+        (is_enforcing && !config.tls.cert.is_empty(), " --tls --tls-ca FILE"),
         (is_enforcing && config.tls.client_auth == ClientAuth::Require, " --tls-cert FILE --tls-key FILE"),
         (config.auth.authentication, " --access-key USER --secret-key PASSWORD"),
     ];
@@ -335,6 +336,6 @@ fn namesrv_connector(config: &BrokerConfig) -> Result<Option<Connector>, Command
     verifier
         .verify_client_cert(&chain[0], &chain[1..], UnixTime::now())
         .map_err(|error| refuse(&format!("{cert} is not accepted ({error})")))?;
-    let settings = TlsClient { enable: true, cert: cert.clone(), key: key.clone(), ..TlsClient::default() };
-    Ok(Some(connector(&settings, None)?))
+    let settings = TlsClient { verify: false, cert: cert.clone(), key: key.clone(), ..TlsClient::default() };
+    Ok(Some(connector(&settings)?))
 }

@@ -438,6 +438,7 @@ mod tests {
             "maxInFlight",
             "topicStoredBytes",
             "haSlaves",
+            "haAllowUnauthenticated",
             "enableVipPort",
             "raftElectionTimeoutMs",
             "maxDurableLanes",

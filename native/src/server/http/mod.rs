@@ -276,12 +276,15 @@ impl HttpRouter {
             return text(StatusCode::FORBIDDEN, "A WebSocket request from a browser must have an Origin header.");
         }
         let (allowed, message) = match &request.token {
-            Some(token) => (self.is_operator_token(token), "Invalid token. Open the URL that `skylark up` printed."),
+            Some(token) => (
+                self.is_operator_token(token),
+                "Invalid token. Use the one in skylark/token of the server's data directory.",
+            ),
             // A broker trusts its peer's address, and the relay replaces that address with this host's (SEC-12). The
             // holder of a JWT is admitted for the broker in this process, and the relay refuses any other.
             None if request.to.is_some() && self.serves_playground && !self.is_gateway => (
                 self.acl.accepts_tokens(),
-                "The relay to brokers needs the token. Use the one in the URL that the NameServer printed.",
+                "The relay to brokers needs the token. Use the one in skylark/token of the NameServer's data directory.",
             ),
             // With authentication enabled, a browser client may sign its requests instead of presenting the token.
             None => (

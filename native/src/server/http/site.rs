@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use hyper::body::{Body as _, Bytes, Incoming};
-use hyper::{Request, StatusCode, Version, header};
+use hyper::{HeaderMap, Request, StatusCode, Version, header};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -12,6 +12,7 @@ use super::connection::UpgradeTarget;
 use super::peer::Peer;
 use super::request::RequestHead;
 use super::response::{ConnectionExt as _, Response, ResponseExt as _, plain, text};
+use super::topics::gate::Gate;
 use super::topics::{self, Topics};
 use super::{HttpRouter, Route};
 use crate::server::budget::{Budgets, frame_timeout};
@@ -82,7 +83,7 @@ impl Site {
             Ok(head) if topics::is_topics_path(&head.path) => {
                 Box::pin(self.topics.respond(&self.router, &peer, &head, request)).await
             }
-            Ok(head) => self.serve_route(&peer, head).await,
+            Ok(head) => self.serve_route(&peer, head, request.headers()).await,
         };
         // After an unread body, the start of the next request is unknown.
         let is_last = (is_http_10 || peer.state().has_upload) && response.status() != StatusCode::SWITCHING_PROTOCOLS;
@@ -90,10 +91,10 @@ impl Site {
         response.with(header::X_CONTENT_TYPE_OPTIONS, "nosniff").with(header::REFERRER_POLICY, "no-referrer")
     }
 
-    async fn serve_route(&self, peer: &Arc<Peer>, head: RequestHead) -> Response {
+    async fn serve_route(&self, peer: &Arc<Peer>, head: RequestHead, headers: &HeaderMap) -> Response {
         if head.upgrade_key.is_some() && head.token.as_ref().is_some_and(|token| !self.router.is_operator_token(token))
         {
-            let cause = "the access token is wrong; use the URL that the server printed";
+            let cause = "the access token is wrong; use the one in skylark/token of the data directory";
             SignIn(Protocol::Http, peer.addrs().peer.ip()).refuse(Reason::Token, cause);
         }
         let response = match self.router.route(&head, peer.addrs().local) {
@@ -112,7 +113,12 @@ impl Site {
                 let (body, is_ready) = self.server.readiness(head.registration);
                 plain(if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, body.into())
             }
-            Route::Metrics => self.metrics(peer).await,
+            Route::Metrics => {
+                match Box::pin(Gate { router: &self.router, peer, head: &head }.permit_metrics(headers)).await {
+                    Ok(()) => self.metrics(peer).await,
+                    Err(error) => topics::error_response(error),
+                }
+            }
         };
         match response.status() {
             StatusCode::SWITCHING_PROTOCOLS => {

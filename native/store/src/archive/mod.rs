@@ -7,6 +7,7 @@
 mod checkpointed;
 mod expired;
 mod online;
+pub mod user_names;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
@@ -15,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fmt, fs};
 
+use skylark_core::auth::Users;
 use skylark_core::ids::LogPos;
 use skylark_core::record::raft_marker::RAFT_TOPIC;
 use skylark_core::record::{DelayLevels, Record};
@@ -24,7 +26,9 @@ use skylark_core::wire::body::catalog::CatalogFile;
 use skylark_core::wire::body::losses::LossTable;
 use skylark_core::wire::body::settings::SettingTable;
 use skylark_core::wire::body::{RaftMeta, TopicConfigTable};
-use skylark_store::archive::{ArchiveError, Header, RangeScan, Reader, SECTION_SIZE, Section, Writer, scan_range};
+use skylark_store::archive::{
+    ArchiveError, Eraser, Header, RangeScan, Reader, SECTION_SIZE, Section, Writer, scan_range,
+};
 use skylark_store::checkpoint::Checkpoint;
 use skylark_store::consume_queue::{ConsumeQueues, CqUnit, UNIT};
 use skylark_store::kept::{PartId, part};
@@ -261,6 +265,11 @@ fn read_tables(
         saved.archived.extend(content.map(|content| (table, content)));
     }
     saved.archived.reverse();
+    let mut users = Users::default();
+    saved.warnings.extend(read(Table::Users, &mut |bytes| Users::decode(bytes).map(|found| users = found).is_ok())?);
+    if let Some((_, topics)) = saved.archived.iter_mut().find(|(table, _)| *table == Table::Topics) {
+        user_names::add(topics, &users);
+    }
     read(Table::Replica, &mut |bytes| {
         saved.raft = RaftMeta::decode(bytes).ok();
         saved.raft.is_some()
@@ -316,6 +325,7 @@ fn write_archive<F: FileSystem>(
     let total = header.end.0 - header.first.0;
     let parts = kept.list().map_err(TransferError::Store)?;
     guard.check(total + parts.iter().map(|id| u64::from(id.len)).sum::<u64>()).map_err(TransferError::DiskLimit)?;
+    let eraser = Eraser::new(&archived);
     let (mut writer, encoded_header) = Writer::new(&header, &archived);
     out.write_all(&encoded_header).map_err(TransferError::File)?;
     let mut put = |section: Section| {
@@ -331,7 +341,7 @@ fn write_archive<F: FileSystem>(
     }
     let corrupt = scan_log(log, header, |at, records| {
         progress(at.0 - header.first.0, total)?;
-        put(Section::Log(at, records.to_vec()))
+        put(eraser.log_section(at, records))
     })?;
     ends.into_iter().try_for_each(|run| put(Section::Units(run)))?;
     light.export().try_for_each(|part| put(Section::Light(part)))?;
@@ -388,6 +398,8 @@ pub struct Imported {
     pub warnings: Vec<String>,
     /// The generated name of the JavaScript broker that wrote the archive.
     pub broker_name: Option<String>,
+    /// Whether the exported store had users, which an archive omits.
+    pub had_users: bool,
 }
 
 /// Flushes the parent directory of `path`, so that its creation or renaming is durable.
@@ -444,6 +456,7 @@ fn build(
     let mut buffer = vec![0; 256 << 10];
     let mut importer: Option<Importer> = None;
     let mut broker_name = None;
+    let mut users = Vec::new();
     let mut read = |reader: &mut Reader| -> Result<bool, TransferError> {
         let count = input.read(&mut buffer).map_err(TransferError::File)?;
         reader.push(&buffer[..count]);
@@ -454,6 +467,7 @@ fn build(
             let Some(header) = reader.header() else { continue };
             if let Section::Table(Table::Topics, bytes) = &mut section {
                 broker_name = take_broker_name(bytes);
+                users = user_names::take(bytes);
             }
             let importer = match &mut importer {
                 Some(importer) => importer,
@@ -482,6 +496,7 @@ fn build(
             recovered
         };
     restore_segment_times(dir, segment_times).map_err(TransferError::Store)?;
+    user_names::save(dir, &users).map_err(TransferError::Store)?;
     // A store without a log has no segment size yet, so the broker must remain free to choose it.
     let first_segment = dir.join("commitlog").join(segments::segment_name(0));
     if !has_log && first_segment.exists() {
@@ -502,6 +517,7 @@ fn build(
         log,
         warnings,
         broker_name,
+        had_users: !users.is_empty(),
     })
 }
 

@@ -3,7 +3,7 @@
 use clap::Args;
 use skylark_client::{self as client, Client, ClientConfig, Connector};
 use skylark_core::record::MAX_BODY;
-use skylark_core::settings::{TlsClient, is_address};
+use skylark_core::settings::{TlsClient, boolean, is_address};
 
 use crate::terminal::CommandError;
 
@@ -48,12 +48,15 @@ impl ClusterArgs {
 /// TLS options for client commands. The environment variables are the same as for a broker's TLS client settings.
 #[derive(Debug, Args)]
 pub struct TlsArgs {
-    /// Use TLS for all connections.
-    #[arg(long, env = "SKYLARK_TLS_ENABLE", global = true, help_heading = CONNECTION_HEADING)]
+    /// Use TLS for all connections. --tls-ca and --tls-cert imply it.
+    #[arg(long, env = "SKYLARK_TLS_ENABLE", value_parser = parse_switch(false), global = true, help_heading = CONNECTION_HEADING)]
     pub tls: bool,
-    /// CA certificates (PEM) used to verify servers when --tls is set. Without this option, servers are not verified.
+    /// CA certificates (PEM) that verify the servers, instead of the system's.
     #[arg(long, value_name = "FILE", env = "SKYLARK_TLS_CLIENT_TRUST_CERT_PATH", value_parser = super::paths::parse_string, global = true, help_heading = CONNECTION_HEADING)]
     pub tls_ca: Option<String>,
+    /// Without --tls-ca, `false` accepts any certificate, such as the one that a server generates.
+    #[arg(long, value_name = "BOOL", env = "SKYLARK_TLS_CLIENT_AUTH_SERVER", value_parser = parse_switch(true), global = true, help_heading = CONNECTION_HEADING)]
+    pub tls_verify: Option<bool>,
     /// Client certificate (PEM) for mutual TLS.
     #[arg(long, value_name = "FILE", env = "SKYLARK_TLS_CLIENT_CERT_PATH", value_parser = super::paths::parse_string, requires = "tls_key", global = true, help_heading = CONNECTION_HEADING)]
     pub tls_cert: Option<String>,
@@ -64,13 +67,16 @@ pub struct TlsArgs {
 
 impl TlsArgs {
     pub fn connector(&self) -> Result<Option<Connector>, CommandError> {
-        if !self.tls && (self.tls_ca.is_some() || self.tls_cert.is_some()) {
-            let flag = if self.tls_ca.is_some() { "--tls-ca" } else { "--tls-cert" };
-            tracing::warn!("{flag} has no effect without --tls, so connections are not encrypted");
-        }
         let path = |path: &Option<String>| path.clone().unwrap_or_default();
         let (trust, cert, key) = (path(&self.tls_ca), path(&self.tls_cert), path(&self.tls_key));
-        Ok(Connector::new(&TlsClient { enable: self.tls, verify: false, trust, cert, key })?)
+        Ok(Connector::new(&TlsClient { enable: self.tls, verify: self.tls_verify.unwrap_or(true), trust, cert, key })?)
+    }
+}
+
+/// Parses a boolean as the servers do. An empty variable counts as `unset`.
+fn parse_switch(unset: bool) -> impl Fn(&str) -> Result<bool, String> + Clone {
+    move |text| {
+        if text.is_empty() { Ok(unset) } else { boolean(text).map_err(|expected| format!("set it to {expected}")) }
     }
 }
 

@@ -15,8 +15,8 @@ use tokio::net::TcpStream;
 use super::address::{ClusterAddress, WebSocketUrl};
 use super::http::{self, ResponseHead};
 use super::proxy::Proxy;
+use crate::net::configure_stream;
 use crate::net::ws::{self, WebSocket};
-use crate::net::{configure_stream, system_connector};
 
 /// Timeout for all handshakes of a connection together. It ends before the state machine abandons the dial.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(skylark_bridge::CONNECT_TIMEOUT_MS - 1_000);
@@ -69,12 +69,7 @@ impl Dialer {
         if let Some(loaded) = self.tls.get() {
             return Ok(loaded.as_ref());
         }
-        let settings = &self.tls_settings;
-        let loaded = if settings.enable && settings.trust.is_empty() {
-            system_connector(settings).map(Some)
-        } else {
-            Connector::new(settings)
-        };
+        let loaded = Connector::new(&self.tls_settings);
         let loaded = loaded.map_err(|error| format!("cannot set up TLS for the bridge: {error}"))?;
         Ok(self.tls.get_or_init(|| loaded).as_ref())
     }

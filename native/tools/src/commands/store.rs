@@ -239,8 +239,8 @@ fn import_from(dir: &Path, delay: DelayLevelArg, path: &Path, guard: DiskGuard) 
         _ => guard,
     };
     let levels = delay.message_delay_level.unwrap_or_default();
-    let Imported { messages, log, warnings, broker_name } = import(dir, &mut file, levels, guard, progress_reporter())
-        .map_err(|error| match error {
+    let Imported { messages, log, warnings, broker_name, had_users } =
+        import(dir, &mut file, levels, guard, progress_reporter()).map_err(|error| match error {
             TransferError::Archive(error) => CommandError::Failed(format!("{} {error}", path.display())),
             other => other.into(),
         })?;
@@ -252,6 +252,10 @@ fn import_from(dir: &Path, delay: DelayLevelArg, path: &Path, guard: DiskGuard) 
         pluralize(messages, "message"),
         dir.display()
     ));
+    if had_users {
+        let users = dir.join("config/users.json");
+        eprint_line!("the archive has no users; copy their file to {} before you start the broker", users.display());
+    }
     let advice = match broker_name {
         Some(name) => format!("start the broker with --name {name}, the name that its clients and bridges know"),
         None => "start the broker with the name that it had before (--name), which its clients and bridges know".into(),

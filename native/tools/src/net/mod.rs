@@ -5,10 +5,7 @@ pub mod ws;
 
 use std::time::Duration;
 
-use skylark_client::internal::tls::{connector, tls_error};
-use skylark_client::{Connector, TlsError};
 use skylark_core::auth::Cidr;
-use skylark_core::settings::TlsClient;
 use tokio::net::TcpStream;
 
 /// Timeout for the final write and the shutdown of a closing connection.
@@ -30,17 +27,4 @@ pub fn configure_stream(stream: &TcpStream) {
     let _ = stream.set_nodelay(true);
     #[cfg(target_os = "linux")]
     let _ = socket2::SockRef::from(stream).set_tcp_notsent_lowat(128 << 10);
-}
-
-/// Returns a connector that trusts the system's root certificates, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`. It
-/// presents the client certificate in `settings`, if there is one.
-pub fn system_connector(settings: &TlsClient) -> Result<Connector, TlsError> {
-    connector(
-        settings,
-        Some(|| {
-            let message = "this host has no root certificates; install them, or set SSL_CERT_FILE to a PEM file";
-            let roots = rustls_native_certs::load_native_certs().certs;
-            if roots.is_empty() { Err(tls_error(message.into())) } else { Ok(roots) }
-        }),
-    )
 }

@@ -360,7 +360,7 @@ fn lite_group_member_needs_permission_only_for_the_group_and_its_lite_topics() {
     for (principal, resource) in [(subject, "Topic:T/${sub}"), (Principal::User("web".into()), "Topic:T/a")] {
         let secret = token_secret(&"s".repeat(32)).expect("a valid secret");
         let tokens = TokenConfig { secret, role: "web".into(), ..TokenConfig::default() };
-        let auth = AuthConfig { authentication: true, authorization: true, tokens, ..AuthConfig::default() };
+        let auth = AuthConfig { authentication: true, tokens, ..AuthConfig::default() };
         let mut world = cluster_with(|config| config.auth = auth);
         configure_group(&mut world, r#""+lite.sub.model":"Shared""#);
         let allow = |resource| format!(r#"{{"resource":"{resource}","actions":["Sub"],"decision":"Allow"}}"#);

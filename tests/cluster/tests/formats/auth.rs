@@ -1,8 +1,6 @@
 //! Authentication and authorization: signatures of the official clients, what an unauthenticated connection may do
 //! (SEC-7), and default deny for users without policies (SEC-4).
 
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -25,7 +23,7 @@ const CLIENT_IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 9));
 fn access(authorization: bool) -> Arc<AccessControl> {
     let config = AuthConfig {
         authentication: true,
-        authorization,
+        authorization: Some(authorization),
         initial_user: Some(Credentials::new("admin", "12345678")),
         inner: Some(Credentials::new("broker", "inner")),
         ..AuthConfig::default()
@@ -144,39 +142,10 @@ fn disabled_or_deleted_user_is_refused_immediately() {
     assert!(submit(&access, &frames, false).0[0].as_ref().is_err_and(|remark| remark.contains("not found")));
 }
 
-/// A body that is valid for every request type, so that only permissions determine the result.
-const BODY: &[u8] = br#"{"clientID":"c","consumerDataSet":[{"groupName":"G","subscriptionDataSet":[{"topic":"T"}]}],
-    "consumerGroup":"G","mqSet":[{"topic":"T","brokerName":"b","queueId":0}],"groupName":"G",
-    "groupConfigList":[{"groupName":"G"}],"topicConfigList":[{"topicName":"T"}],"acks":[{"c":"G","t":"T"}]}"#;
-
-/// Builds a signed request that has every header field that `code` requires.
 fn complete_request(code: i32, name: &str, secret: &str) -> Vec<u8> {
-    let mut fields: BTreeMap<String, String> = BTreeMap::new();
-    loop {
-        let mut header = format!(r#"{{"code":{code},"version":1,"extFields":{{"#);
-        for (key, value) in &fields {
-            let _ = write!(header, r#""{key}":"{value}","#);
-        }
-        let header = header.trim_end_matches(',').to_owned() + "}}";
-        let mut frame = (4 + header.len() as u32 + BODY.len() as u32).to_be_bytes().to_vec();
-        frame.extend((header.len() as u32).to_be_bytes());
-        frame.extend(header.bytes());
-        frame.extend(BODY);
-        let (mut frames, mut buf) = (Frames::new(), frame.clone());
-        frames.split(&mut buf, MAX_FRAME).expect("a frame");
-        let decoded = Request::decode(&frames.get(0, &buf).expect("one"));
-        let Err(refusal) = decoded else {
-            assert!(Credentials::new(name, secret).sign(&mut frame).is_some(), "{code} cannot be signed");
-            return frame;
-        };
-        let missing = refusal.remark.split('\'').nth(1).unwrap_or_else(|| panic!("{code}: {refusal:?}")).to_owned();
-        let value = match () {
-            () if refusal.remark.contains("true or false") => "true",
-            () if missing == "topicFilterType" => "SINGLE_TAG",
-            () => "1",
-        };
-        assert_ne!(fields.insert(missing, value.into()).as_deref(), Some(value), "{code}: {refusal:?}");
-    }
+    let mut frame = skylark_test_cluster::complete_request(code);
+    assert!(Credentials::new(name, secret).sign(&mut frame).is_some(), "{code} cannot be signed");
+    frame
 }
 
 #[test]

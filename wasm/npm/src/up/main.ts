@@ -16,6 +16,8 @@ async function up(options: Options, config: Config | undefined): Promise<void> {
   const signaled = new Promise((resolve) => {
     for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, resolve);
   });
+  // The server's files are for this account only.
+  process.umask(0o077);
   let { dir } = options;
   if (dir !== undefined && !(await hasSqlite())) {
     const remedy = "use Node 22.13 or later to store it on disk";

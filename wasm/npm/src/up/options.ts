@@ -26,7 +26,7 @@ Options:
       --json                Print the addresses as one line of JSON when ready
   -h, --help                Print help
 
-With authentication, the console's printed URL has an access token that gives full access.
+With authentication, skylark/token in the data directory has an access token that gives full access.
 
 The file for --tokens holds the tokens option of skylark-mq/server, as JSON:
   { "secret": "RANDOM TEXT OF AT LEAST 32 BYTES",

@@ -29,7 +29,7 @@ const HTTP_OPTIONS = { maxHeaderSize: 32 << 10, keepAliveTimeout: 10_000, reques
 export interface DevServer {
   readonly namesrv: string;
   readonly broker: string;
-  /** The console's URL. It has the access token if authentication is enabled. */
+  /** The console's URL. */
   readonly playground: string;
   /** Saves the broker's state and closes all connections. */
   close(): Promise<void>;
@@ -62,7 +62,7 @@ export async function startServer(
     namesrvListener.close();
     brokerListener.close();
   };
-  const playground = `http://${namesrvListener.address}/${accessToken === undefined ? "" : `#token=${accessToken}`}`;
+  const playground = `http://${namesrvListener.address}/`;
   return { namesrv: namesrvListener.address, broker: brokerListener.address, playground, close };
 }
 
@@ -99,7 +99,11 @@ function protocols(
     const [to, token] = [parameters.get("to") ?? address, parameters.get("token")];
     const hasToken = !isOpen && token !== null;
     if (hasToken && !isSameToken(token, accessToken)) {
-      return refuseUpgrade(socket, 403, "the access token is wrong; use the console URL that the server printed");
+      return refuseUpgrade(
+        socket,
+        403,
+        "the access token is wrong; use the one in skylark/token of the data directory",
+      );
     }
     webSockets.handleUpgrade(request, socket, head, (webSocket) => {
       // The console waits for the empty message with which the native server's relay confirms a connection.

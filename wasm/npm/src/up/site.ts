@@ -40,7 +40,7 @@ export async function respond(request: IncomingMessage, response: ServerResponse
   const type = CONTENT_TYPES[extname(file)] ?? "application/octet-stream";
   const headers = { ...CONSOLE_HEADERS, ...(path.startsWith("/assets/sandbox-frame-") && SANDBOX_HEADERS) };
   // `dev` tells the console that it has no simulator, and `open` that it needs no token.
-  response.setHeader("skylark-server", isOpen ? "namesrv; dev; open" : "namesrv; dev");
+  response.setHeader("skylark-server", isOpen ? "namesrv; dev; open" : "namesrv; users; dev");
   response.writeHead(200, { ...headers, "content-type": type, "content-length": body.length }).end(body);
 }
 

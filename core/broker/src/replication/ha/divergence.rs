@@ -50,7 +50,8 @@ impl<S: Store> Broker<S> {
         if core::mem::replace(&mut self.losses.table.has_semi_sync_master, is_semi_sync) != is_semi_sync {
             self.writer.mark_changed(Table::Losses);
         }
-        let remote = settings.lines().find_map(|line| line.trim().strip_prefix("mappedFileSizeCommitLog="));
+        let value = |key: &str| settings.lines().find_map(|line| line.trim().strip_prefix(key));
+        let remote = value("mappedFileSizeCommitLog=");
         if let Some(remote) = remote.filter(|remote| remote.trim().parse() != Ok(local)) {
             let reason = format!(
                 "segment size mismatch: the master uses {remote} bytes, this broker uses {local}; restart with an empty store \
@@ -60,6 +61,8 @@ impl<S: Store> Broker<S> {
         }
         if let Some(master) = &mut self.replication.master {
             (master.is_shorter, master.lacks_last) = (false, false);
+            master.accepts_handshake =
+                value("authenticationEnabled=") == Some("true") && value("haAllowUnauthenticated=").is_some();
         }
         let was_refused = self.replication.master.as_ref().is_some_and(|master| master.last_error == STREAM_REFUSED);
         match (self.log.last_record(), self.log.end()) {

@@ -256,6 +256,12 @@ impl<S: Store> Broker<S> {
         true
     }
 
+    /// Returns whether this broker is a slave that must authenticate on its master's replication port.
+    #[must_use]
+    pub fn authenticates_to_master(&self) -> bool {
+        self.config.auth.inner.is_some() && self.replication.master.as_ref().is_some_and(|it| it.accepts_handshake)
+    }
+
     /// Connects to the master's replication port. Once connected, the slave reports `end` as its log end.
     pub(crate) fn dial_replication(&mut self, end: LogPos) {
         let Some(master) = &mut self.replication.master else { return };

@@ -202,6 +202,8 @@ pub struct MasterLink {
     pub offsets: SyncedOffsets,
     /// Whether the master answers requests for kept records, once this connection has shown that.
     pub serves_parts: Option<bool>,
+    /// Whether the master's settings show that it authenticates its slaves. Any other master would misread a handshake.
+    pub accepts_handshake: bool,
     /// Whether the slave resets its log once it has the master's kept records.
     pub awaits_parts: bool,
 }
@@ -231,6 +233,7 @@ impl MasterLink {
             needs_topic_scan: false,
             offsets: SyncedOffsets::default(),
             serves_parts: None,
+            accepts_handshake: false,
             awaits_parts: false,
         }
     }

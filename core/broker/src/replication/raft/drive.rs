@@ -47,6 +47,9 @@ impl<S: Store> Broker<S> {
             self.trim_deleted();
         }
         self.sync_raft_role();
+        if self.clients.awaits_users != self.awaits_users() {
+            self.publish_access_control();
+        }
         self.finish_member_change();
         self.finish_forwarded();
         self.send_to_peers();

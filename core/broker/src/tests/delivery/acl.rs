@@ -9,7 +9,7 @@ impl Fixture {
     /// Creates a broker on which `PUSH` is the user `alice`, with `Sub` on the group.
     fn with_user(mode: Mode) -> Self {
         let initial_user = Some(Credentials::new("admin", "12345678"));
-        let auth = AuthConfig { authentication: true, authorization: true, initial_user, ..AuthConfig::default() };
+        let auth = AuthConfig { authentication: true, initial_user, ..AuthConfig::default() };
         let mut fixture = Self::with_config(mode, BrokerConfig { auth, ..BrokerConfig::default() });
         fixture.world.broker.handle_authenticated(ConnId(1), &Principal::Operator);
         fixture.ok(Request::Auth(Auth::CreateUser { name: "alice", user: Body(br#"{"password":"s3cret"}"#) }));

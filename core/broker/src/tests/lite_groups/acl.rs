@@ -13,7 +13,7 @@ impl LiteWorld {
     /// Creates a broker on which Alice may read lite topic `a`, and Bob lite topic `b`.
     fn with_users(attributes: &[(&str, &str)]) -> Self {
         let initial_user = Some(Credentials::new("admin", "12345678"));
-        let auth = AuthConfig { authentication: true, authorization: true, initial_user, ..AuthConfig::default() };
+        let auth = AuthConfig { authentication: true, initial_user, ..AuthConfig::default() };
         let mut lite = Self::with_config(BrokerConfig { auth, ..BrokerConfig::default() }, attributes);
         lite.world.broker.handle_authenticated(ConnId(1), &Principal::Operator);
         for (name, (conn, _)) in [("alice", ALICE), ("bob", BOB)] {

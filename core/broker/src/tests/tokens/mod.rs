@@ -39,7 +39,7 @@ impl TokenWorld {
     fn new(config: BrokerConfig) -> Self {
         let secret = token_secret(&"s".repeat(32)).expect("a valid secret");
         let tokens = TokenConfig { secret, role: "web".into(), ..TokenConfig::default() };
-        let auth = AuthConfig { authentication: true, authorization: true, tokens, ..AuthConfig::default() };
+        let auth = AuthConfig { authentication: true, tokens, ..AuthConfig::default() };
         let mut this = Self { world: World::new(BrokerConfig { auth, ..config }) };
         this.world.broker.handle_authenticated(OPERATOR, &Principal::Operator);
         this.ok(OPERATOR, Request::Auth(Auth::CreateUser { name: "web", user: Body(br#"{"password":"s3cret"}"#) }));

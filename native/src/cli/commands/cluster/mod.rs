@@ -80,7 +80,7 @@ impl LocalCluster {
         }
         let (mut topology, warnings) = Topology::read(self.preset, self.file.as_deref())
             .map_err(|errors| CommandError::Usage(errors.join("\nskylark: ")))?;
-        security::prepare(&mut topology)?;
+        let has_users = security::prepare(&mut topology)?;
         for line in warnings.into_iter().chain(orphaned_store_warnings(&dir, &topology)) {
             eprint_line!("skylark: {line}");
         }
@@ -92,7 +92,7 @@ impl LocalCluster {
                 dir.display()
             ))
         })?;
-        let mut processes = Processes::new(dir, self.origin.clone())?;
+        let mut processes = Processes::new(dir, self.origin.clone(), has_users)?;
         let result = self.serve(&topology, &mut processes, &mut shutdown).await;
         processes.stop().await;
         result

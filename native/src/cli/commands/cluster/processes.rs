@@ -72,8 +72,8 @@ pub(crate) fn broker_name(master: usize) -> String {
 }
 
 impl Processes {
-    pub(crate) fn new(dir: PathBuf, origins: Vec<String>) -> Result<Self, CommandError> {
-        let token = load_token(Some(&dir), false)?;
+    pub(crate) fn new(dir: PathBuf, origins: Vec<String>, has_users: bool) -> Result<Self, CommandError> {
+        let token = load_token(Some(&dir), false, has_users)?;
         Ok(Self { dir, token, origins, playground: String::new(), running: Vec::new(), raft_ports: Vec::new() })
     }
 

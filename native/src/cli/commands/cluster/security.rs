@@ -20,8 +20,8 @@ use crate::jwt::Verifier;
 const INNER_CREDENTIALS: &str = "innerClientAuthenticationCredentials";
 
 /// Validates the settings for users and tokens. With authentication, adds the credentials that the servers use among
-/// each other, unless the cluster file has them.
-pub(super) fn prepare(topology: &mut Topology) -> Result<(), CommandError> {
+/// each other, unless the cluster file has them. Returns whether authentication is enabled.
+pub(super) fn prepare(topology: &mut Topology) -> Result<bool, CommandError> {
     let mut config = BrokerConfig::default();
     for (key, value) in &topology.settings {
         // `Topology::read` has reported invalid values.
@@ -32,7 +32,7 @@ pub(super) fn prepare(topology: &mut Topology) -> Result<(), CommandError> {
         let credentials = format!(r#"{{"accessKey":"skylark-{}","secretKey":"{}"}}"#, random_hex()?, random_hex()?);
         topology.settings.push((INNER_CREDENTIALS.into(), credentials));
     }
-    Ok(())
+    Ok(config.auth.authentication)
 }
 
 /// Returns the path of the configuration file that all NameServers share.

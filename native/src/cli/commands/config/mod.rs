@@ -1,13 +1,16 @@
 //! `skylark config`: writes and validates configuration files, and shows the effective settings.
 
 mod init;
+mod issue;
+mod renew;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use skylark_core::auth::AuthConfig;
+use skylark_core::auth::{AuthConfig, Users};
 use skylark_core::config::{BrokerConfig, Role};
+use skylark_file_store::{OsFileSystem, read_table};
 use skylark_namesrv::NamesrvConfig;
 use skylark_tools::args::paths;
 use skylark_tools::commands::scope::{BrokerFilter, Scope, broker_names};
@@ -20,6 +23,7 @@ use crate::cli::peers::Peers;
 use crate::cli::settings::schema::{AnyBrokerSchema, NamesrvSchema, Schema};
 use crate::cli::settings::{Origin, Resolved, SettingsArgs};
 use crate::server::replication_port::check_port_conflict;
+use crate::startup::users::missing_permissions;
 use crate::tls::{Acceptor, Connector};
 
 /// Options for `skylark config`.
@@ -40,9 +44,15 @@ enum Command {
         after_help = "Examples:\n  skylark config init mq --peers 10.0.0.1,10.0.0.2,10.0.0.3\n  skylark config init mq --names mq.example.org,10.0.0.1"
     )]
     Init(init::Init),
+    /// Issue a new certificate with the same CA, names and passwords. Running servers load it without a restart.
+    #[command(after_help = "Examples:\n  skylark config renew mq\n  skylark config renew mq --names 10.0.0.4")]
+    Renew(renew::Renew),
     /// Validate a configuration file and the TLS files that it names, and report every error.
-    #[command(after_help = "Example:\n  skylark config check broker.conf")]
+    #[command(after_help = "Example:\n  skylark config check broker.conf --dir /var/lib/skylark")]
     Check {
+        /// Data directory of the server, whose users are checked too. The server may be running.
+        #[arg(long, value_name = "DIR", value_parser = paths::parser())]
+        dir: Option<PathBuf>,
         /// Validate the file as a NameServer configuration instead of a broker configuration.
         #[arg(long)]
         namesrv: bool,
@@ -78,8 +88,17 @@ impl Config {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
         match self.command {
             Command::Init(init) => init.run(),
-            Command::Check { namesrv: false, file } => check::<AnyBrokerSchema>(file, check_broker),
-            Command::Check { namesrv: true, file } => check::<NamesrvSchema>(file, check_namesrv),
+            Command::Renew(renew) => renew.run(),
+            Command::Check { namesrv: false, file, dir } => check::<AnyBrokerSchema>(file, |settings| {
+                let configured = Path::new(&settings.config.store_dir).to_owned();
+                let users = check_users(&settings.config.auth, dir.as_deref(), Some(&configured));
+                settings.warnings.extend(users);
+                check_broker(settings)
+            }),
+            Command::Check { namesrv: true, file, dir } => check::<NamesrvSchema>(file, |settings| {
+                settings.warnings.extend(check_users(&settings.config.auth, dir.as_deref(), None));
+                check_namesrv(settings)
+            }),
             Command::Describe(describe) => describe.run().await,
             Command::Show(settings) => {
                 let mut settings = settings.resolve_with_env()?;
@@ -118,7 +137,7 @@ impl Describe {
 /// Runs the checks that a server runs at startup. `check_server` adds warnings to the settings, and returns errors.
 fn check<T: Schema>(
     file: PathBuf,
-    check_server: fn(&mut Resolved<T::Config>) -> Vec<String>,
+    check_server: impl FnOnce(&mut Resolved<T::Config>) -> Vec<String>,
 ) -> Result<(), CommandError> {
     let usage = |errors: Vec<String>| CommandError::Usage(errors.join("\nskylark: "));
     let mut resolved = SettingsArgs::<T>::from_file(file).resolve(Vec::new()).map_err(usage)?;
@@ -166,6 +185,14 @@ fn check_broker(settings: &mut Resolved<BrokerConfig>) -> Vec<String> {
         let problems = cluster_access::problems(config).into_iter();
         warnings.extend(problems.map(|problem| format!("this server would be unable to reach its cluster: {problem}")));
     }
+    if config.authenticates_replicas() && !config.raft.enabled {
+        warnings.extend(config.slaves.iter().map(|slave| {
+            format!(
+                "slave {slave} is refused unless it presents credentials; upgrade it before this broker and give it \
+                 innerClientAuthenticationCredentials, or for Apache's slaves set haAllowUnauthenticated=true"
+            )
+        }));
+    }
     let tls_errors = [Acceptor::start(&config.tls).err(), Connector::new(&config.tls_client).err()];
     let tls_errors = tls_errors.into_iter().flatten().map(|error| error.to_string());
     let port_error = check_port_conflict(config).err().map(|error| error.0);
@@ -179,6 +206,24 @@ fn check_namesrv(Resolved { config, warnings, .. }: &mut Resolved<NamesrvConfig>
         warnings.push(warning.into());
     }
     Acceptor::start(&config.tls).err().iter().map(ToString::to_string).chain(check_auth(&config.auth)).collect()
+}
+
+/// Returns a warning for each user in the data directory whose requests the server would refuse. `dir` overrides the
+/// `configured` directory.
+fn check_users(auth: &AuthConfig, dir: Option<&Path>, configured: Option<&Path>) -> Vec<String> {
+    let mut users = None;
+    if let Some(dir) = dir.or(configured) {
+        let accept = |bytes: &[u8]| Users::decode(bytes).map(|found| users = Some(found)).is_ok();
+        if let Err(error) = read_table(&OsFileSystem { read_only: true }, dir, skylark_store::Table::Users, accept) {
+            return vec![format!("the users were not checked: {error}")];
+        }
+    }
+    match (users, dir) {
+        (Some(users), _) => missing_permissions(auth, &users).collect(),
+        (None, _) if !auth.authentication => Vec::new(),
+        (None, Some(dir)) => vec![format!("{} has no users yet, so none were checked", dir.display())],
+        (None, None) => vec!["To check the permissions of an existing server's users too, pass --dir.".into()],
+    }
 }
 
 fn check_auth(auth: &AuthConfig) -> impl Iterator<Item = String> {
@@ -214,7 +259,10 @@ mod tests {
         let dir = TempDir::new();
         let file = dir.0.join("server.conf");
         std::fs::write(&file, text).expect("writes the file");
-        Config { command: Command::Check { namesrv, file } }.run().now_or_never().expect("the check does not wait")
+        Config { command: Command::Check { namesrv, file, dir: None } }
+            .run()
+            .now_or_never()
+            .expect("the check does not wait")
     }
 
     #[test]
@@ -232,6 +280,8 @@ mod tests {
             (true, &cert_only, "must be set together"),
             (false, "peers=a:10911,b,c", "peers lists a:10911, but the broker uses that port"),
             (false, "peers=a,b,a", "a is listed twice"),
+            (false, &format!("{RAFT}\ndLegerSelfId=n1\nauthenticationEnabled=true"), "haAllowUnauthenticated=true"),
+            (true, "authenticationEnabled=true\ntokenRole=web\ntokenJwks=https://a.test/", "set tokenIssuer"),
             (false, "brokerName=orders a", "invalid value [orders a]"),
             (false, "maxMessageSize=8Mbit", "to 15728640, such as 65536 or 8M"),
         ] {
@@ -256,7 +306,8 @@ mod tests {
             (&format!("{THREE}\ntls.server.mode=disabled\ntls.enable=true"), Some("tls.server.mode is disabled")),
             ("peers=127.0.0.1,127.0.0.2,127.0.0.3\nbrokerIP1=127.0.0.4", Some("127.0.0.4, is not in peers")),
             (&format!("{THREE}\nnamesrvAddr=a:1"), Some("namesrvAddr has no effect")),
-            (&format!("{THREE}\ntls.server.mode=enforcing"), None),
+            (&format!("{THREE}\ntls.server.mode=enforcing"), Some("tls.client.authServer=false")),
+            (&format!("{THREE}\ntls.server.mode=enforcing\ntls.client.authServer=false"), None),
             (&format!("tls.server.mode=enforcing\n{USERS}"), None),
         ] {
             let dir = TempDir::new();

@@ -6,6 +6,7 @@ use hyper::HeaderMap;
 use skylark_core::auth::{AccessControl, Principal, Token};
 use skylark_core::time::Unix;
 use skylark_core::wire::reply::Refusal;
+use skylark_core::wire::request::Request;
 use skylark_http::{ApiError, Caller, auth};
 
 use crate::clock::Clock;
@@ -14,15 +15,24 @@ use crate::server::http::peer::Peer;
 use crate::server::http::request::RequestHead;
 use crate::server::sign_ins::{Protocol, SignIn};
 
-pub(super) struct Gate<'a> {
-    pub(super) router: &'a HttpRouter,
-    pub(super) peer: &'a Arc<Peer>,
-    pub(super) head: &'a RequestHead,
+pub(in crate::server::http) struct Gate<'a> {
+    pub(in crate::server::http) router: &'a HttpRouter,
+    pub(in crate::server::http) peer: &'a Arc<Peer>,
+    pub(in crate::server::http) head: &'a RequestHead,
 }
 
 impl Gate<'_> {
     pub(super) async fn authenticate(&self, headers: &HeaderMap) -> Result<Caller, ApiError> {
         Caller::authenticate(self, self.peer.addrs().peer.ip(), headers).await
+    }
+
+    /// Checks that the sender may read the metrics, which name every topic and group. A program on this host may.
+    pub(in crate::server::http) async fn permit_metrics(&self, headers: &HeaderMap) -> Result<(), ApiError> {
+        let addrs = self.peer.addrs();
+        let is_local = addrs.peer.ip().to_canonical().is_loopback() && !self.router.is_proxied(self.head, addrs.local);
+        let Some(access) = self.router.acl.access().filter(|_| !is_local) else { return Ok(()) };
+        let caller = self.authenticate(headers).await?;
+        caller.permit(Some(&access), || Clock::default().now().wall, &Request::BrokerInfo)
     }
 
     fn sign_in(&self) -> SignIn {

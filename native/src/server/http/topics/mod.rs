@@ -2,7 +2,7 @@
 //! rest of the cluster: redirects, front doors, and requests to other brokers.
 
 mod forward;
-mod gate;
+pub(super) mod gate;
 mod host;
 mod merge;
 mod remote;
@@ -113,7 +113,7 @@ impl Topics {
     }
 }
 
-fn error_response(error: ApiError) -> Response {
+pub(super) fn error_response(error: ApiError) -> Response {
     error.into_response().map(Body::Full)
 }
 

@@ -115,11 +115,14 @@ struct SourceArgs {
     /// Use TLS for the source.
     #[arg(long)]
     from_tls: bool,
-    /// CA certificates (PEM) that verify the source's servers. Without this option, they are not verified.
-    #[arg(long, value_name = "FILE", value_parser = paths::parse_string, requires = "from_tls")]
+    /// CA certificates (PEM) that verify the source's servers, instead of the system's. Implies --from-tls.
+    #[arg(long, value_name = "FILE", value_parser = paths::parse_string)]
     from_tls_ca: Option<String>,
+    /// Without --from-tls-ca, `false` accepts any certificate of the source.
+    #[arg(long, value_name = "BOOL")]
+    from_tls_verify: Option<bool>,
     /// Client certificate (PEM) for mutual TLS with the source.
-    #[arg(long, value_name = "FILE", value_parser = paths::parse_string, requires_all = ["from_tls", "from_tls_key"])]
+    #[arg(long, value_name = "FILE", value_parser = paths::parse_string, requires = "from_tls_key")]
     from_tls_cert: Option<String>,
     /// Private key (PEM) for --from-tls-cert.
     #[arg(long, value_name = "FILE", value_parser = paths::parse_string, requires = "from_tls_cert")]
@@ -300,6 +303,7 @@ impl SourceArgs {
         let tls = TlsArgs {
             tls: self.from_tls,
             tls_ca: self.from_tls_ca.clone(),
+            tls_verify: self.from_tls_verify,
             tls_cert: self.from_tls_cert.clone(),
             tls_key: self.from_tls_key.clone(),
         };
