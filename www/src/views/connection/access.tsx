@@ -24,10 +24,9 @@ function TokenScreen(props: { readonly wasRefused: boolean }): JSX.Element {
   const { session } = useCluster();
   const [text, setText] = createSignal("");
   const [isSigningIn, setSigningIn] = createSignal(false);
-  const command = (): string => {
-    if (session.host()?.isDev) return s().devCommand;
-    return session.host()?.kind === "gateway" ? s().gatewayCommand : s().namesrvCommands;
-  };
+  const command = (): string => (session.host()?.kind === "gateway" ? s().gatewayCommand : s().namesrvCommands);
+  // A server with users does not print its token.
+  const advice = (): string => (session.host()?.acceptsUsers ? s().userOrTokenText : s().tokenText(command()));
   const submit = (event: SubmitEvent): void => {
     event.preventDefault();
     session.useToken(text());
@@ -36,8 +35,15 @@ function TokenScreen(props: { readonly wasRefused: boolean }): JSX.Element {
     <Screen
       icon={<KeyRound size={22} />}
       title={props.wasRefused ? s().refusedTitle : s().tokenTitle}
-      text={props.wasRefused ? s().refusedText : s().tokenText(command())}
+      text={props.wasRefused ? s().refusedText : advice()}
     >
+      <Show when={session.host()?.acceptsUsers}>
+        <div class="connection-alternatives">
+          <button type="button" class="primary" data-testid="open-sign-in" onClick={() => setSigningIn(true)}>
+            {s().signInAsUser}
+          </button>
+        </div>
+      </Show>
       <form class="connection-form" onSubmit={submit}>
         <Field label={s().tokenLabel} hint={s().tokenHint}>
           {(control) => (
@@ -52,7 +58,7 @@ function TokenScreen(props: { readonly wasRefused: boolean }): JSX.Element {
                 data-testid="token"
                 onInput={(event) => setText(event.currentTarget.value)}
               />
-              <button type="submit" class="primary">
+              <button type="submit" classList={{ primary: !session.host()?.acceptsUsers }}>
                 {s().connect}
               </button>
             </div>
@@ -66,11 +72,6 @@ function TokenScreen(props: { readonly wasRefused: boolean }): JSX.Element {
         </Show>
       </form>
       <div class="connection-alternatives">
-        <Show when={session.host()?.acceptsUsers}>
-          <button type="button" data-testid="open-sign-in" onClick={() => setSigningIn(true)}>
-            {s().signInAsUser}
-          </button>
-        </Show>
         <PlaygroundLink isButton />
       </div>
       <Show when={isSigningIn()}>

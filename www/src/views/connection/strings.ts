@@ -28,12 +28,11 @@ export const s = defineStrings({
     tokenTitle: "Connect to this cluster",
     tokenText: (command: string): string =>
       `${command} prints a URL with an access token when it starts. Open that URL, or paste it here.`,
+    userOrTokenText: "Sign in as one of its users, or paste the server's access token.",
     namesrvCommands: "The server (skylark up, namesrv or cluster)",
     gatewayCommand: "The gateway (skylark gateway)",
-    devCommand: "The development server (npx skylark-mq up)",
     refusedTitle: "The server did not accept the token",
-    refusedText:
-      "The token may have changed since this page got it. Open the latest URL that the server printed, or paste it here.",
+    refusedText: "The token may have changed since this page got it. Paste the server's current token or URL.",
     originHint:
       "If the token is correct, the server does not allow this page's origin. Restart the server with this flag:",
     tokenLabel: "URL or token",
@@ -113,11 +112,11 @@ export const s = defineStrings({
 
     tokenTitle: "连接到此集群",
     tokenText: (command) => `${command}启动时会输出带访问令牌的 URL。请打开该 URL，或将它粘贴到下方。`,
+    userOrTokenText: "请以集群的用户身份登录，或粘贴服务器的访问令牌。",
     namesrvCommands: "服务器（skylark up、namesrv 或 cluster）",
     gatewayCommand: "网关（skylark gateway）",
-    devCommand: "开发服务器（npx skylark-mq up）",
     refusedTitle: "令牌未通过验证",
-    refusedText: "令牌可能已更换。请打开服务器最近一次输出的 URL，或将它粘贴到下方。",
+    refusedText: "令牌可能已更换。请粘贴服务器当前的令牌或 URL。",
     originHint: "如果令牌无误，则是服务器未允许本页面的来源（Origin）。请加上以下参数重启服务器：",
     tokenLabel: "URL 或令牌",
     tokenHint: "若服务器指定了 --dir，令牌也保存在该目录的 skylark/token 文件中。",
