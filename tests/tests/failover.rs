@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use skylark::client::{Client, OutgoingMessage};
+use skylark::client::{Client, ClientConfig, Connector, OutgoingMessage, config};
 use skylark_tests::{Cluster, Network, Server, soak, wait_for};
 
 const TOPIC: &str = "orders";
@@ -45,14 +45,19 @@ impl Load {
             conn.start_create_topic(TOPIC, QUEUES as u32).ok()?;
             (conn.read_response().ok()?.code == 0).then_some(())
         });
+        Self::run(config(&group.namesrv.namesrv), None)
+    }
+
+    /// Sends to a topic that exists.
+    fn run(settings: ClientConfig, tls: Option<Connector>) -> Self {
         let mut load = Self { history: Arc::default(), stop: Arc::default(), thread: None };
-        let (namesrv, history, stop) =
-            (group.namesrv.namesrv.clone(), Arc::clone(&load.history), Arc::clone(&load.stop));
+        let history = Arc::clone(&load.history);
+        let stop = Arc::clone(&load.stop);
         // The new thread inherits the caller's network namespace.
         load.thread = Some(std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
             runtime.block_on(async {
-                let client = Client::connect(&namesrv).await.expect("connect to the NameServer");
+                let client = Client::connect_over(settings, tls).await.expect("connect to the NameServer");
                 let send = |sender| send(&client, sender, &history, &stop);
                 tokio::join!(send(0), send(1), send(2), send(3));
                 client.close().await;
@@ -89,6 +94,11 @@ impl Load {
         times.max().unwrap_or_default()
     }
 
+    fn finish(&mut self) {
+        self.stop.store(true, Ordering::Relaxed);
+        self.thread.take().expect("load is running").join().expect("producer thread");
+    }
+
     /// Stops the producer thread and checks that every running node has every acknowledged message.
     fn verify(self, group: &Cluster) {
         self.verify_with(group, None);
@@ -96,8 +106,7 @@ impl Load {
 
     /// Like [`Self::verify`], but also checks a named broker outside the group.
     fn verify_with(mut self, group: &Cluster, other: Option<(&str, &Server)>) {
-        self.stop.store(true, Ordering::Relaxed);
-        self.thread.take().expect("load is running").join().expect("producer thread");
+        self.finish();
         let history = self.history();
         for (name, node) in group.nodes.iter().flatten().map(|node| (group.name, node)).chain(other) {
             let acked = &history.acked[name];

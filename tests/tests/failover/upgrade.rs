@@ -1,10 +1,13 @@
 //! Upgrades a NameServer, a Raft group and a second broker under load from earlier releases, one server at a time.
 //! Raft nodes are rolled back halfway, and again after the cluster has a catalog.
 
+mod security;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 
 use serde_json::json;
 use skylark_tests::{Cluster, binary, wait_for};
@@ -135,6 +138,8 @@ impl<'a> Rollout<'a> {
 
 /// Builds `release` from the git history, unless an earlier run did, and returns the binary's path.
 pub fn build_release(release: &str) -> PathBuf {
+    static BUILD: Mutex<()> = Mutex::new(());
+    let _only_build = BUILD.lock().unwrap_or_else(PoisonError::into_inner);
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(release);
     let (archive, program) = (dir.join("source.tar"), dir.join("target/debug/skylark"));
     let run = |command: &mut Command| {
