@@ -64,7 +64,10 @@ impl Oracle {
                 self.seen.get(at).is_none_or(|seen| !self.is_deleted_or_corrupt(*at, seen.position))
             };
             let same = |last: &QueuePosition| intact && last.at(0) == queue_pos.at(0) && is_retained(last);
-            if let Some(last) = last.filter(|last| same(last) && last.offset + 1 != queue_pos.offset) {
+            let has_gap = |last: &QueuePosition| {
+                (last.offset + 1..queue_pos.offset).any(|offset| !self.is_discarded_and_deleted(last.at(offset)))
+            };
+            if let Some(last) = last.filter(|last| same(last) && has_gap(last)) {
                 return Err(("DUR-2", format!("gap after {last:?}: the next offset is {}", queue_pos.offset)));
             }
             last = Some(*queue_pos);

@@ -11,7 +11,7 @@ use skylark_core::wire::body::losses::Loss;
 use skylark_store::kept::PartId;
 use skylark_store::kept::part::hash_topic;
 
-use super::{Oracle, ReportedPosition};
+use super::{Oracle, QueuePosition, ReportedPosition};
 use crate::workload::{DISCARDED, group_name, subscribes_to, topic_name};
 
 /// The reason why a group does not have to consume a message.
@@ -51,6 +51,8 @@ pub(super) struct Ledger {
     bodies: BTreeMap<String, Vec<u8>>,
     /// By the start of the body, oldest first.
     copies: BTreeMap<Vec<u8>, Vec<StoredCopy>>,
+    /// The real topic and the position of each half message that was moved aside, by broker and offset.
+    discarded: BTreeMap<(usize, u64), (String, u64)>,
     reported: Reports,
     /// The brokers whose slave has replaced its master.
     pub promoted: BTreeSet<usize>,
@@ -120,6 +122,9 @@ impl Oracle {
             let topic = get(properties::REAL_TOPIC).filter(|_| is_deferred).unwrap_or(record.topic).to_owned();
             let range = record.position.0..record.position.0 + record.size() as u64;
             let fate = (topic == topic_name(DISCARDED)).then_some(Fate::DeadLettered);
+            if let Some(real_topic) = get(properties::REAL_TOPIC).filter(|_| fate.is_some()) {
+                self.ledger.discarded.insert((broker, record.queue_offset as u64), (real_topic.into(), range.start));
+            }
             let copy = StoredCopy { broker, range, topic, is_deferred, fate, trimmed_for: None };
             let body = record.body[..record.body.len().min(64)].to_vec();
             self.ledger.bodies.insert(key.into(), body.clone());
@@ -128,6 +133,14 @@ impl Oracle {
                 copies.push(copy);
             }
         }
+    }
+
+    /// Returns whether `at` has a half message that was moved aside, and whose topic was then deleted (SEC-4).
+    pub(super) fn is_discarded_and_deleted(&self, at: QueuePosition) -> bool {
+        let discarded = self.ledger.discarded.get(&(at.broker, at.offset)).filter(|_| at.topic == DISCARDED);
+        discarded.zip(self.brokers.get(&at.broker)).is_some_and(|((topic, position), broker)| {
+            broker.deletions.get(topic).is_some_and(|end| position < end) || self.was_parent_deleted(at.broker, topic)
+        })
     }
 
     /// Records the log `segments` of a promoted slave or a restored backup. If that log had diverged, it has other

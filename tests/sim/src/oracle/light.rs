@@ -350,6 +350,11 @@ impl Oracle {
             && !message.queues.iter().any(may_be_removed)
     }
 
+    /// Returns whether `topic` is the parent that the light client deletes, and `broker` has received such a request.
+    pub(super) fn was_parent_deleted(&self, broker: usize, topic: &str) -> bool {
+        topic == DELETED && self.light.brokers.get(&broker).is_some_and(|model| model.deletion_received_at.is_some())
+    }
+
     /// Returns why the message at `position` may be missing from a queue, or `None` if it must be there. A cause that
     /// removes the whole queue takes precedence.
     fn loss_cause(&self, time: u64, broker: usize, queue: usize, position: u64) -> Option<Cause> {
