@@ -118,6 +118,8 @@ async function readOne(consumer) {
 test("it serves Apache's Java producer and push consumer, and the console shows their messages", async () => {
   await javaSend(shared, "orders", 8);
   const flags = ["--topic", "orders", "--group", "billing", "--expect", "9", "--print", "true"];
+  // The last message comes only after the console has loaded.
+  flags.push("--idle-ms", "120000");
   const consumer = java("v5", "consume", "--namesrv", shared.namesrv, ...flags);
   assert.equal(shared.playground, `http://${shared.namesrv}/`);
   // Without authentication, the console ignores a token that another server left.
@@ -289,7 +291,7 @@ test("with authentication, only the stored token gives full access, whatever the
   const { origin } = new URL(JSON.parse(server.output.stdout).playground);
   const stored = tokenIn("users");
   const withToken = `${origin}/#token=${stored}`;
-  assert.match(stored, /^[\da-f]{32}$/);
+  assert.match(stored, /^private\.[\da-f]{32}$/);
   assert.ok(!`${server.output.stdout}${server.output.stderr}`.includes(stored));
   assert.equal(statSync(join(project.path, "users/skylark/token")).mode & 0o777, 0o600);
 

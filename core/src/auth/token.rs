@@ -19,7 +19,7 @@ pub const MAX_TOKEN_BYTES: usize = 16 << 10;
 pub fn tokens_disabled() -> Refusal {
     Refusal::new(
         Code::NO_PERMISSION,
-        "token refused: this server does not accept tokens; set tokenSecret or tokenJwks on it",
+        "token refused: this server does not accept tokens other than its current access token; for JWTs, set tokenSecret or tokenJwks on it",
     )
 }
 

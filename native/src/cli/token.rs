@@ -14,8 +14,9 @@ use tracing::warn;
 /// (SEC-13).
 const TOKEN_FILE: &str = "skylark/token";
 
-/// This file exists while the stored token has never been printed.
-const UNPRINTED_FILE: &str = "skylark/token.unprinted";
+/// The start of the token of a server with users. A server that prints its token, of any release, takes this one for
+/// invalid and replaces it. No log therefore has a token with this prefix.
+const PRIVATE_PREFIX: &str = "private.";
 
 /// Returns `SKYLARK_TOKEN` if it is set, and otherwise the token stored in `dir`. Generates and stores a new token if
 /// there is none or `rotate` is set. A server that `has_users` prints no token, and replaces one that a log may have.
@@ -25,19 +26,16 @@ pub(crate) fn load_token(dir: Option<&Path>, rotate: bool, has_users: bool) -> R
         return if is_valid_token(&token) { Ok(token) } else { Err(CommandError::Usage(message.into())) };
     }
     let path = dir.map(|dir| dir.join(TOKEN_FILE));
-    let marker = dir.map(|dir| dir.join(UNPRINTED_FILE));
-    if let Some(marker) = marker.as_ref().filter(|marker| !has_users && marker.exists()) {
-        fs::remove_file(marker)?;
-    }
-    let rotate = rotate || has_users && marker.as_ref().is_some_and(|marker| !marker.exists());
+    let prefix = if has_users { PRIVATE_PREFIX } else { "" };
     let stored = path.as_ref().filter(|_| !rotate).and_then(|path| fs::read_to_string(path).ok());
-    if let Some(token) = stored.as_deref().map(str::trim).filter(|token| is_valid_token(token)) {
+    if let Some(token) =
+        stored.as_deref().map(str::trim).filter(|token| token.strip_prefix(prefix).is_some_and(is_valid_token))
+    {
         return Ok(token.to_owned());
     }
-    let token = random_hex()?;
+    let token = [prefix, &random_hex()?].concat();
     if let Some(path) = path
-        && let Err(error) =
-            save_token(&path, &token).and_then(|()| marker.filter(|_| has_users).map_or(Ok(()), |it| fs::write(it, "")))
+        && let Err(error) = save_token(&path, &token)
     {
         warn!(%error, path = %path.display(), "cannot save the playground token; it will change on the next restart");
     }

@@ -159,4 +159,11 @@ fn check_names_each_user_without_permissions() {
     let refused = Operator(new.namesrv.clone(), "--access-key bob --secret-key secret").try_run("produce orders apple");
     assert_names(&refused.stderr, &["permission"]);
     assert_names(&new.stderr(), &["user bob has no permissions"]);
+
+    // A rollback prints a token again.
+    assert!(new.stop().success());
+    let old = start(&old_program());
+    let printed_token = old.token.clone();
+    assert!(old.stop().success());
+    assert_ne!(start(&binary()).token, printed_token);
 }

@@ -29,7 +29,7 @@ const HTTP_OPTIONS = { maxHeaderSize: 32 << 10, keepAliveTimeout: 10_000, reques
 export interface DevServer {
   readonly namesrv: string;
   readonly broker: string;
-  /** The console's URL. */
+  /** The console's URL. It has the access token only with `--tokens`. */
   readonly playground: string;
   /** Saves the broker's state and closes all connections. */
   close(): Promise<void>;
@@ -52,7 +52,9 @@ export async function startServer(
       fileSettings: config?.settings,
     },
   );
-  const accessToken = broker.isAuthenticationEnabled ? await loadAccessToken(options.dir) : undefined;
+  // With --tokens, there is no user to sign in as, and TCP clients have full access anyway.
+  const printsToken = options.tokens !== undefined;
+  const accessToken = broker.isAuthenticationEnabled ? await loadAccessToken(options.dir, printsToken) : undefined;
   namesrvListener.serve(protocols(broker, TAB_NAMESRV, options, accessToken));
   brokerListener.serve(protocols(broker, brokerListener.address, options, accessToken));
   const close = async (): Promise<void> => {
@@ -62,7 +64,7 @@ export async function startServer(
     namesrvListener.close();
     brokerListener.close();
   };
-  const playground = `http://${namesrvListener.address}/`;
+  const playground = `http://${namesrvListener.address}/${printsToken ? `#token=${accessToken}` : ""}`;
   return { namesrv: namesrvListener.address, broker: brokerListener.address, playground, close };
 }
 
