@@ -56,6 +56,11 @@ pub struct ParsedFile {
 /// Parses `text` against the schema `T`. `file` is used only in messages.
 pub fn parse<T: FileSchema>(text: &str, file: &str) -> ParsedFile {
     let mut parsed = ParsedFile::default();
+    // The errors for its lines would print a private key.
+    if text.trim_start().starts_with("-----BEGIN ") {
+        parsed.errors.push(format!("{file} is a PEM file; pass a file with settings, such as broker.conf"));
+        return parsed;
+    }
     let lines: Vec<&str> = text.lines().collect();
     let (mut unsupported, mut namesrv_keys, mut broker_keys) = (Vec::new(), Vec::new(), Vec::new());
     for mut property in properties(text) {
@@ -88,7 +93,7 @@ pub fn parse<T: FileSchema>(text: &str, file: &str) -> ParsedFile {
                     property.value = value;
                 }
                 Err(problem) => {
-                    let value = if is_secret { "...".into() } else { escape_line(&property.value) };
+                    let value = shown_value(&property.value, is_secret);
                     parsed.errors.push(format!("{location}: {key} has invalid value [{value}]: {problem}"));
                     continue;
                 }
@@ -244,8 +249,17 @@ fn check_value(lines: &[&str], Property { key, value, .. }: &Property) -> Result
 
 /// Returns the error for a value that a setting's parser has refused. `name` says where the value comes from.
 pub fn invalid_value(name: &str, value: &str, is_secret: bool, expected: &str) -> String {
-    let shown = if is_secret { "...".into() } else { escape_line(value) };
+    let shown = shown_value(value, is_secret);
     format!("{name} has invalid value [{shown}]; set it to {expected}{}", hint(value))
+}
+
+/// Returns an invalid value for an error message. The text after a `=` may be another setting's secret on the same line.
+fn shown_value(value: &str, is_secret: bool) -> String {
+    match value.split_once('=') {
+        _ if is_secret => "...".into(),
+        Some((start, _)) => escape_line(start) + "=...",
+        None => escape_line(value),
+    }
 }
 
 /// Returns a suffix for the error message if an invalid value appears to contain a comment or quotes.

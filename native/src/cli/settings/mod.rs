@@ -420,6 +420,15 @@ mod tests {
     }
 
     #[test]
+    fn errors_omit_misplaced_secrets() {
+        for text in ["authenticationEnabled=true tokenSecret=hunter2", "-----BEGIN PRIVATE KEY-----\nhunter2\n"] {
+            let (_dir, path) = file(text);
+            let errors = parse(&["-c", &path]).expect("parses").resolve(vec![]).expect_err("invalid settings");
+            assert!(errors.len() == 1 && !errors[0].contains("hunter2"), "{errors:?}");
+        }
+    }
+
+    #[test]
     fn every_key_is_an_apache_key_or_a_listed_extension() {
         let extensions = [
             "maxTopics",
