@@ -82,6 +82,7 @@ impl Acceptor {
         let files = read_pem_files(settings);
         let config = RwLock::new(Arc::new(server_config(settings, &files)?));
         let in_use = files?;
+        certificate::warn_if_uncovered(&settings.cert, &in_use[0], &own);
         let expiries = watch::Sender::new(expiry::list(settings, &in_use, &own.client));
         let acceptor = Arc::new(Self { settings: settings.clone(), config, expiries });
         expiry::log(&acceptor.expiries.borrow());

@@ -100,11 +100,13 @@ pub fn check(CatalogSurvey { view, copies, overrides }: &CatalogSurvey, problems
         let health = if follows { Health::Degraded } else { Health::Healthy };
         problems.push(Problem::degraded("catalog-behind", &copy.server.address, message, remedy).with_health(health));
     }
+    // A broker that has refused the user may be the master.
+    let are_roles_known = !problems.iter().any(|problem| problem.kind == "unchecked");
     let mut note = |kind, message, remedy: &str| {
         problems.push(Problem::degraded(kind, &view.cluster, message, remedy).with_health(Health::Healthy));
     };
     // Another problem names the cause.
-    if view.owner_address().is_err() {
+    if are_roles_known && view.owner_address().is_err() {
         let message = format!("{}, which owns the catalog, has no master, so cluster-wide changes fail", view.owner());
         let other = view.successor(None).map(|name| format!(", or run: skylark catalog move {}", shell_word(name)));
         note("catalog-owner-down", message, &format!("start it{}", other.unwrap_or_default()));

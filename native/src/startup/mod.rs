@@ -25,7 +25,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use self::events::log_event;
-use self::users::{check_restored_users, warn_of_missing_permissions};
+use self::users::{check_restored_users, warn_of_users};
 use crate::clock::Clock;
 use crate::server::acl::SharedAcl;
 use crate::server::engine::Engine;
@@ -242,7 +242,7 @@ impl RunningBroker {
         }
         check_promotion(&config, &tables, recovered.end.0)?;
         check_restored_users(&mut config, &tables.users)?;
-        warn_of_missing_permissions(&config.auth, &tables.users);
+        warn_of_users(&config.auth, &tables.users);
         let (dir, is_replica) =
             (Path::new(&config.store_dir), config.raft.enabled || config.role == skylark_core::config::Role::Slave);
         store::resync::record_role(&OsFileSystem::default(), dir, is_replica, recovered.end).map_err(|error| {

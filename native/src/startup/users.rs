@@ -40,6 +40,14 @@ pub(crate) fn missing_permissions<'a>(auth: &AuthConfig, users: &'a Users) -> im
     })
 }
 
-pub(super) fn warn_of_missing_permissions(auth: &AuthConfig, users: &Users) {
+/// Logs the differences between a store's users and the settings that lock clients out, or let all of them in.
+pub(super) fn warn_of_users(auth: &AuthConfig, users: &Users) {
     missing_permissions(auth, users).for_each(|line| warn!("{line}"));
+    if !auth.authentication && !users.is_empty() {
+        warn!(
+            "the store has users, but every client has full access; pass the --config file with authenticationEnabled=true"
+        );
+    } else if auth.authentication && users.is_empty() && auth.initial_user.is_none() {
+        warn!("the store has no users; unless it gets them from its cluster, set initAuthenticationUser");
+    }
 }

@@ -1,5 +1,6 @@
 //! Checks a server's certificate as its clients would.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use rustls::RootCertStore;
@@ -8,6 +9,7 @@ use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use skylark_client::internal::tls::{parse_chain, parse_roots, provider, read, system_roots, tls_error};
+use tracing::warn;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::{OwnAddress, TlsError};
@@ -38,6 +40,19 @@ pub(crate) fn covers(certificate: &CertificateDer<'_>, host: &str) -> bool {
     parsed.is_some_and(|(parsed, name)| verify_server_name(&parsed, &name).is_ok())
 }
 
+/// Warns if the first certificate covers none of a server's addresses. Its clients may still know it by another name.
+pub(super) fn warn_if_uncovered(path: &str, pem: &[u8], own: &OwnAddress) {
+    let Ok(chain) = parse_chain(path, pem) else { return };
+    let is_wildcard = |host: &String| host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+    if let Some(host) = own.hosts.first().filter(|host| !is_wildcard(host))
+        && !own.hosts.iter().any(|host| covers(&chain[0], host))
+    {
+        warn!(
+            "{path} does not cover this server's address {host}; add it with `skylark config renew DIR --names {host}`"
+        );
+    }
+}
+
 /// Refuses the `new` content of the certificate file `path` if clients that accept the `old` one would reject it.
 pub(super) fn check_replacement(path: &str, old: &[u8], new: &[u8], own: &OwnAddress) -> Result<(), TlsError> {
     let old = parse_chain(path, old)?;
@@ -50,7 +65,7 @@ pub(super) fn check_replacement(path: &str, old: &[u8], new: &[u8], own: &OwnAdd
     for host in own.hosts.iter().filter(|host| covers(&old[0], host)) {
         if !covers(&new[0], host) {
             return Err(tls_error(format!(
-                "{path} does not cover this server's address {host}; add it with `skylark config renew --names {host}`"
+                "{path} does not cover this server's address {host}; add it with `skylark config renew DIR --names {host}`"
             )));
         }
         let ca = &own.client.trust;

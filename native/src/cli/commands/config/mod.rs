@@ -89,6 +89,10 @@ impl Config {
         match self.command {
             Command::Init(init) => init.run(),
             Command::Renew(renew) => renew.run(),
+            Command::Check { dir: Some(dir), .. } if !dir.is_dir() => Err(CommandError::Usage(format!(
+                "{} does not exist; pass the server's data directory to --dir",
+                dir.display()
+            ))),
             Command::Check { namesrv: false, file, dir } => check::<AnyBrokerSchema>(file, |settings| {
                 let configured = Path::new(&settings.config.store_dir).to_owned();
                 let users = check_users(&settings.config.auth, dir.as_deref(), Some(&configured));
