@@ -139,7 +139,7 @@ test("a user signs in through a gateway, without a token, to a cluster whose Nam
   const namesrv = await start(t, ["namesrv"], { settings: USERS });
   const broker = await start(t, ["broker", "--namesrv", namesrv.namesrv], { settings: USERS });
   const keys = ["--access-key", "admin", "--secret-key", "correct-horse"];
-  const gateway = await startGateway(namesrv, "--allow", "127.0.0.1", "--users", ...keys);
+  const gateway = await startGateway(namesrv, "--allow", "127.0.0.1", "--users", "--dir", folder().path, ...keys);
   t.after(() => gateway.stop());
   for (const hasToken of [false, true]) {
     const { page } = await during(

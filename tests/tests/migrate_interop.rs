@@ -106,6 +106,10 @@ fn move_the_stores(java: Java) {
         let output = skylark.args(["store", command, "backup", "--dir", name]).current_dir(cluster.dir.path()).output();
         assert!(output.as_ref().is_ok_and(|it| it.status.success()), "{output:?}");
     }
+    let users = |name: &str| cluster.dir.join(name).join("config/users.json");
+    if users(BROKERS[0]).exists() {
+        std::fs::copy(users(BROKERS[0]), users("restored")).expect("copy the users");
+    }
     // The brokers share one log file, and only the first has pops.
     let log = cluster.start_broker("restored", SETTINGS).stderr();
     assert_eq!(log.matches("unacknowledged pops").count(), usize::from(matches!(java, Java::Aged5)), "{log}");

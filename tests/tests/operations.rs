@@ -134,10 +134,15 @@ fn restore_is_a_loss_only_if_the_archive_lacks_messages() {
         let output = Command::new(binary()).args(["store", action]).arg(&archive).arg("--dir").arg(&store).output();
         assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
     };
+    let users = cluster.dir.join("first/config/users.json");
+    let restore = || {
+        transfer("import");
+        std::fs::copy(&users, store.join("config/users.json")).expect("copy the users");
+    };
     cluster.stop(1);
     transfer("export");
     move_store(&cluster, "n1", "first");
-    transfer("import");
+    restore();
     cluster.start(1);
     operator.settled(3);
     operator.run("produce orders 5 6");
@@ -145,7 +150,7 @@ fn restore_is_a_loss_only_if_the_archive_lacks_messages() {
 
     cluster.stop(1);
     move_store(&cluster, "n1", "second");
-    transfer("import");
+    restore();
     cluster.start(1);
     acknowledge_lost_store(&operator, "broker-1");
 }

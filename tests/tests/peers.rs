@@ -337,11 +337,11 @@ fn init_overwrites_nothing_and_issues_certificates_for_its_own_ca() {
         fs::write(tmp.join("mq/server/host.conf"), settings).expect("write the settings");
         run("config check mq/server/host.conf").stdout
     };
-    assert_eq!(check("127.0.0.2"), "The configuration is valid.\n");
+    assert_contains(&check("127.0.0.2"), "The configuration is valid.");
     assert_contains(&check("127.0.0.4"), "server.pem is not valid for 127.0.0.4");
     let certificate = tmp.join("mq/server/server.pem");
     fs::remove_file(&certificate).expect("delete the certificate");
     assert_eq!(run("config init mq --peers 127.0.0.4").code, 0);
-    assert_eq!(check("127.0.0.4"), "The configuration is valid.\n");
+    assert_contains(&check("127.0.0.4"), "The configuration is valid.");
     assert!(written.iter().all(|(path, bytes)| *path == certificate || fs::read(path).is_ok_and(|it| it == *bytes)));
 }

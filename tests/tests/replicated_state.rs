@@ -187,7 +187,7 @@ fn failover_without_inner_credentials_repeats_no_delivery() {
     let mut group = Cluster::builder()
         .raft(3)
         .settings(
-            "authenticationEnabled=true\nauthenticationWhitelist=11,17,28,30,310\n\
+            "authenticationEnabled=true\nhaAllowUnauthenticated=true\nauthenticationWhitelist=11,17,28,30,310\n\
                       initAuthenticationUser={\"username\":\"admin\",\"password\":\"12345678\"}\n",
         )
         .start();

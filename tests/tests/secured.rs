@@ -144,6 +144,19 @@ fn certificate_renews_without_a_restart() {
 }
 
 #[test]
+fn renewal_keeps_the_ca_and_the_names_of_the_deployment_script() {
+    let dir = TempDir::new();
+    fs::copy("../deploy/create-secrets.sh", dir.join("create-secrets.sh")).expect("copy the script");
+    let script = r#"sh create-secrets.sh shop mq.example.org && cp -r secrets old && "$0" config renew secrets &&
+        openssl verify -CAfile old/ca.pem -verify_hostname mq.example.org secrets/server/server.pem >&2; diff -rq old secrets"#;
+    let output = Command::new("sh").args(["-c", script]).arg(binary()).current_dir(dir.path()).output();
+    let Outcome { stdout, stderr, .. } = output.expect("run the shell").into();
+    assert!(stderr.contains("server.pem: OK"), "{stdout}{stderr}");
+    let changed: Vec<_> = stdout.lines().filter(|line| line.ends_with(" differ")).collect();
+    assert_eq!(changed, ["Files old/server/server.pem and secrets/server/server.pem differ"]);
+}
+
+#[test]
 fn emptied_host_never_accepts_a_replaced_password() {
     let cluster = Secured::init(&binary());
     let mut servers = cluster.start(&binary());

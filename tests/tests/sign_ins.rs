@@ -106,7 +106,7 @@ fn deleting_the_initial_user_warns_that_it_returns() {
 }
 
 #[test]
-fn empty_namesrv_keeps_no_user_that_the_former_initial_password_created() {
+fn empty_namesrv_without_a_broker_refuses_the_former_initial_password() {
     let mut cluster = Cluster::builder().masters(1).shared_settings(USERS).start();
     let namesrv = cluster.namesrv.namesrv.clone();
     wait_for_status(&namesrv, ADMIN, 0, &[]);
@@ -116,13 +116,10 @@ fn empty_namesrv_keeps_no_user_that_the_former_initial_password_created() {
     std::fs::remove_dir_all(cluster.dir.join("namesrv")).expect("remove the NameServer's data");
     cluster.kill_and_restart_namesrv();
     let intrude = format!("admin createUser -b {namesrv} -u intruder -p secret -t Super {ADMIN}");
-    // Without a running broker, this looks like the script of a first start.
-    run_ok(&namesrv, &intrude);
+    assert!(run(&namesrv, &intrude).stderr.contains("is waiting for brokers"));
 
     cluster.start(0);
     wait_for_status(&namesrv, "--access-key admin --secret-key changed", 0, &[]);
     assert!(run(&namesrv, &intrude).stderr.contains("check signature failed"));
     assert!(!signs_in(&namesrv, "intruder", "secret"));
-    let is_logged = || cluster.namesrv.stderr().contains("accepted a former initial password");
-    wait_for("the warning", TIMEOUT, || is_logged().then_some(()));
 }

@@ -139,8 +139,12 @@ impl Cluster {
     }
 
     pub fn leader(&self) -> usize {
+        let variables = std::fs::read_to_string(self.dir.join("deploy/secrets/admin.env")).expect("read admin.env");
+        let password = variables.lines().find_map(|line| line.strip_prefix("ROCKETMQ_SECRET_KEY="));
+        let user = format!("admin:{}", password.expect("a password"));
         let is_leader = |&at: &usize| {
-            let metrics = curl(&["--cacert", &self.ca_path(), &format!("https://{}/metrics", self.address(at))]);
+            let url = format!("https://{}/metrics", self.address(at));
+            let metrics = curl(&["--cacert", &self.ca_path(), "--user", &user, &url]);
             metrics.unwrap_or_default().lines().any(|line| line.starts_with("skylark_master{") && line.ends_with(" 1"))
         };
         poll(
