@@ -23,7 +23,8 @@ const PRIVATE_PREFIX: &str = "private.";
 pub(crate) fn load_token(dir: Option<&Path>, rotate: bool, has_users: bool) -> Result<String, CommandError> {
     if let Ok(token) = std::env::var("SKYLARK_TOKEN") {
         let message = "SKYLARK_TOKEN must be at least 16 characters from A-Z, a-z, 0-9, - and _; change it, or unset it to use a generated token";
-        return if is_valid_token(&token) { Ok(token) } else { Err(CommandError::Usage(message.into())) };
+        let is_valid = is_valid_token(token.strip_prefix(PRIVATE_PREFIX).unwrap_or(&token));
+        return if is_valid { Ok(token) } else { Err(CommandError::Usage(message.into())) };
     }
     let path = dir.map(|dir| dir.join(TOKEN_FILE));
     let prefix = if has_users { PRIVATE_PREFIX } else { "" };
