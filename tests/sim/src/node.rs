@@ -367,6 +367,7 @@ pub fn broker_config(cluster: &ClusterConfig, node: usize, role: Role, address: 
         role,
         id: id as i64,
         raft,
+        slaves: config::HostPattern::parse("0.0.0.0/0").filter(|_| cluster.slaves > 0).into_iter().collect(),
         host: if cluster.wildcard == 1 { (Ipv4Addr::UNSPECIFIED, PORT).into() } else { address },
         namesrvs: namesrvs(cluster),
         flush: if cluster.sync == 1 { FlushMode::Sync } else { FlushMode::Async },

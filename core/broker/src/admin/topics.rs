@@ -1,7 +1,7 @@
 //! Handles client and admin requests about topics and queues: topic configuration, topic statistics, and message lookup
 //! by physical offset.
 
-use skylark_core::auth::Actions;
+use skylark_core::auth::{Actions, Principal};
 use skylark_core::ids::{Call, LogPos};
 use skylark_core::prelude::*;
 use skylark_core::record::Record;
@@ -54,6 +54,18 @@ impl<S: Store> Broker<S> {
         self.run_view(call, at, false)
     }
 
+    /// Returns whether a caller has the rights of this master's slaves. A slave compares and repairs its log by position, and
+    /// would take a hidden record for a divergence (ORD-3).
+    fn may_be_slave(&self, caller: &Principal) -> bool {
+        let may_replicate = match caller {
+            Principal::Operator => true,
+            Principal::User(name) => self.tables.access.peer_secret(name).is_some(),
+            Principal::Token(_) => false,
+            Principal::Anonymous => !self.tables.access.is_authentication_enabled(),
+        };
+        may_replicate && !self.config.slaves.is_empty() && !self.config.raft.enabled
+    }
+
     fn run_view(&mut self, call: Call, at: i64, loaded: bool) -> HandlerResult<S::LogSlice> {
         let not_found = || {
             Refusal::new(
@@ -70,7 +82,7 @@ impl<S: Store> Broker<S> {
                 let (caller, actions) = (self.conn_identity(call.conn), (Actions::GET, Actions::GET));
                 self.tables.access.permit_message(&caller, request::VIEW_MESSAGE_BY_ID, record.topic, actions)?;
                 self.check_group_topic(call, record.topic)?;
-                if !self.is_readable(&record) {
+                if !self.is_readable(&record) && !self.may_be_slave(&caller.0) {
                     return Err(not_found());
                 }
                 Ok(Some(Reply::Messages(alloc::vec![slice])))
