@@ -132,7 +132,7 @@ test("it serves Apache's Java producer and push consumer, and the console shows 
 
   await sendInPage(page, { topic: "orders", body: "from the console" });
   await consumer.report(({ body }) => body === "from the console");
-  await consumer.ended;
+  await consumer.stop();
   assert.equal(consumer.reports.filter(({ kind }) => kind === "message").length, 9);
   await goTo(page, { place: "groups" });
   await row(page, "billing").waitFor();
