@@ -11,7 +11,8 @@ use skylark_store::consume_queue::OffsetRange;
 /// The state of the search in one queue.
 #[derive(Debug, Default)]
 pub struct MinSearch {
-    /// All messages below this offset were stored before `cutoff`.
+    /// All messages below this offset were stored before `cutoff`. Only a message that was read raises it, because a
+    /// replica's queue grows backward when it receives kept records.
     low: QueueOffset,
     cutoff: Unix,
     /// The distance from `low` of the next probe while `high` is unknown.
@@ -39,26 +40,31 @@ impl MinSearch {
         if cutoff < self.cutoff || self.high.map_or(self.low, |(high, _)| high) > bounds.max {
             *self = Self::default();
         }
-        if let Some((high, _)) = self.high.take_if(|(high, stored)| *stored < cutoff || *high < bounds.min) {
-            (self.low, self.step) = (high + 1, 0);
+        if let Some((high, _)) = self.high.take_if(|(_, stored)| *stored < cutoff) {
+            self.low = high + 1;
+            self.step = 0;
         }
-        (self.low, self.cutoff) = (self.low.max(bounds.min), cutoff);
+        self.high.take_if(|(high, _)| *high < bounds.min);
+        self.cutoff = cutoff;
+        let mut low = self.low.max(bounds.min);
         let mut end = self.high.map_or(bounds.max, |(high, _)| high);
-        while self.low < end {
-            let distance = if end < bounds.max { (end - self.low) / 2 } else { self.step.min(end - self.low - 1) };
-            let probe = self.low + distance;
+        while low < end {
+            let distance = if end < bounds.max { (end - low) / 2 } else { self.step.min(end - low - 1) };
+            let probe = low + distance;
             // An unreadable record says nothing about the age of the messages before it, so use the next readable one.
             let mut times = (probe..end).map(|offset| stored_at(offset).map(|time| time.map(|time| (offset, time))));
             match times.find_map(Result::transpose).transpose()? {
                 Some((offset, stored)) if stored < cutoff => {
-                    (self.low, self.step) = (offset + 1, self.step.saturating_mul(2) | 1);
+                    low = offset + 1;
+                    self.low = low;
+                    self.step = self.step.saturating_mul(2) | 1;
                 }
                 Some((_, stored)) => (end, self.high) = (probe, Some((probe, stored))),
                 None => end = probe,
             }
         }
         self.step = 0;
-        Ok(self.low)
+        Ok(low)
     }
 }
 
@@ -78,6 +84,15 @@ mod tests {
             let found = search.run(OffsetRange { min: 2, max: 40 }, Unix(cutoff), &|at| Ok(Some(Unix(at as i64 / 2))));
             assert_eq!(found, Ok((2 * cutoff as u64).clamp(2, 40)), "cutoff {cutoff}");
         }
+    }
+
+    #[test]
+    fn messages_that_arrive_below_the_minimum_are_served() {
+        let stored_at = |at: u64| Ok(Some(Unix(at as i64)));
+        let mut search = MinSearch::default();
+        assert_eq!(search.run(OffsetRange { min: 92, max: 100 }, Unix(10), &stored_at), Ok(92));
+        assert_eq!(search.known_min(Unix(10)), 0);
+        assert_eq!(search.run(OffsetRange { min: 0, max: 100 }, Unix(10), &stored_at), Ok(10));
     }
 
     #[test]
