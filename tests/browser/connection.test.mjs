@@ -101,7 +101,9 @@ test("the page reports a stopped server, counts down, and reconnects when the se
   const home = folder();
   const first = await startServerIn(home, "127.0.0.1:0", "127.0.0.1:0");
   const { page } = await during(t, openConsole(set.browser, first));
-  await page.getByTestId("stat-brokers").waitFor();
+  // The Overview loads these parts separately, from the server.
+  await page.getByTestId("throughput").waitFor();
+  await page.getByTestId("getting-started").waitFor();
   await first.kill();
   const notice = page.getByTestId("disconnected");
   await notice.getByText(/Retrying in \d+ s/).waitFor();
@@ -111,6 +113,17 @@ test("the page reports a stopped server, counts down, and reconnects when the se
   t.after(() => second.stop());
   await live(page);
   await brokerIsUp(page, second);
+});
+
+test("a view whose script fails to load has a heading, and a reload shows the view", async (t) => {
+  const { page } = await during(t, openConsole(set.browser, set.server));
+  await page.route("**/assets/charts-*.js", (route) => route.abort());
+  await page.reload();
+  await page.getByRole("heading", { level: 1, name: "This view failed to load" }).waitFor();
+  await assertAccessible(page, "failed view");
+  await page.unrouteAll();
+  await page.getByTestId("view-failed").getByRole("button").click();
+  await page.getByTestId("throughput").waitFor();
 });
 
 test("a broker with users asks for a sign-in through the relay, and the keys are not stored", async (t) => {

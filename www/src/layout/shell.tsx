@@ -10,6 +10,7 @@ import { describe } from "../data/session.ts";
 import { language } from "../i18n/index.ts";
 import { loadModule } from "../lab/download.ts";
 import { ErrorNotice, Loading, Notice } from "../ui/display.tsx";
+import { Page } from "../ui/page.tsx";
 import { common } from "../ui/strings.ts";
 import { Toasts } from "../ui/toast.tsx";
 import { ConnectionGate } from "../views/connection/gate.tsx";
@@ -130,8 +131,10 @@ function failure(error: unknown): JSX.Element {
     </button>
   );
   return (
-    <Notice tone="bad" title={s().viewFailed} actions={reload}>
-      {s().viewFailedHint} {describe(error)}
-    </Notice>
+    <Page title={s().viewFailed}>
+      <Notice tone="bad" actions={reload} testid="view-failed">
+        {s().viewFailedHint} {describe(error)}
+      </Notice>
+    </Page>
   );
 }

@@ -27,7 +27,7 @@ export default function GettingStarted(): JSX.Element {
     </>
   );
   return (
-    <Card>
+    <Card testid="getting-started">
       <EmptyState icon={<Sparkles />} title={s().emptyTitle} actions={actions}>
         {s().emptyText}
       </EmptyState>
