@@ -442,6 +442,12 @@ impl<S: Store> Broker<S> {
         self.tables.offsets.is_in_flight_full(1)
     }
 
+    /// Returns the offsets of a queue from a group's oldest unacknowledged pop to its next pop.
+    pub fn popped_range(&self, group: &str, topic: &str, queue_id: u32) -> Option<core::ops::Range<i64>> {
+        let (_, next) = self.tables.offsets.in_flight_stats(group, topic, queue_id)?;
+        Some(self.tables.offsets.get(group, topic, queue_id).unwrap_or(0)..next)
+    }
+
     /// Returns when the broker must next run to deliver a delayed message, check a transaction or redeliver a popped
     /// message, or `None` if none is pending. A host that stops an idle broker must start it again by then.
     pub fn deferred_deadline(&self) -> Option<Instant> {

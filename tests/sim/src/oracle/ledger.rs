@@ -19,7 +19,7 @@ use crate::workload::{DISCARDED, group_name, subscribes_to, topic_name};
 enum Fate {
     /// A half message was moved aside after its last check.
     DeadLettered,
-    /// The operator deleted its topic or the group's retries.
+    /// The operator deleted its topic, or the group with its retries and unacknowledged pops.
     Deleted,
     /// It was beyond the end of the log after a restore, a promotion or a power failure. `check_recovery` decides which
     /// records those may take.
@@ -63,6 +63,8 @@ pub(super) struct Ledger {
     deleted_parts: BTreeMap<usize, Vec<PartId>>,
     /// The nodes that have saved their losses since they last deleted parts. Their next deletion belongs to a new run.
     new_runs: BTreeSet<usize>,
+    /// The messages that a group had popped when the operator deleted it.
+    deleted_pops: BTreeSet<(String, QueuePosition)>,
     /// The deletions whose losses a broker reported without counting them, by broker, topic and group.
     uncounted: BTreeMap<(usize, String, String), Vec<Range<u64>>>,
 }
@@ -249,6 +251,17 @@ impl Oracle {
         }
     }
 
+    /// Records a request to delete a group that has popped the message at `at`. A member that keeps running creates the
+    /// group again at its own position, which is past the pops of the other members.
+    pub fn on_pop_deleted(&mut self, group: &str, at: QueuePosition) {
+        self.ledger.deleted_pops.insert((group.into(), at));
+    }
+
+    fn is_deleted_pop(&self, group: &str, copy: &StoredCopy) -> bool {
+        let mut pops = self.ledger.deleted_pops.iter().filter(|(owner, at)| owner == group && at.broker == copy.broker);
+        pops.any(|(_, at)| self.seen.get(at).is_some_and(|seen| seen.position == copy.range.start))
+    }
+
     /// Returns why `group` may miss a message. A reported loss uses up one of `reports`.
     fn fate(&self, group: &str, acked: &ReportedPosition, reports: &mut Reports) -> Option<Fate> {
         let copies = self.ledger.copies_of(acked).iter().rev();
@@ -259,6 +272,7 @@ impl Oracle {
             let is_from_client =
                 copy.range.start == acked.position || copy.is_deferred && retry_group(&copy.topic).is_some();
             let fate = copy.fate.filter(|fate| *fate != Fate::Truncated || is_from_client);
+            let fate = fate.or(self.is_deleted_pop(group, copy).then_some(Fate::Deleted));
             fate.or(corrupted.iter().any(|at| copy.range.contains(at)).then_some(Fate::Corrupt))
         });
         destroyed.or_else(|| {

@@ -14,6 +14,7 @@ use crate::catalog::Action;
 use crate::disk::SimFs;
 use crate::light::CONSUMED;
 use crate::node::{self, Machine};
+use crate::oracle::QueuePosition;
 use crate::plan::{Step, StepKind};
 use crate::workload::{group_name, topic_name};
 
@@ -119,6 +120,17 @@ impl World {
                 for node in nodes {
                     let host = &mut self.nodes[node];
                     host.offsets_at_deletion.insert(group.clone(), node::offset_table(&host.disk));
+                }
+                if let Some(Machine::Broker(machine, _)) = &self.nodes[master].machine {
+                    for topic in 0..cluster.topics {
+                        for queue in 0..cluster.queues as i32 {
+                            let popped = machine.popped_range(group, &topic_name(topic), queue as u32);
+                            for offset in popped.into_iter().flatten() {
+                                let at = QueuePosition { broker, topic, queue, offset: offset as u64 };
+                                self.oracle.on_pop_deleted(group, at);
+                            }
+                        }
+                    }
                 }
                 self.operate(master, 0, Request::Group(Group::Delete { group, clean_offset: true }));
                 self.oracle.on_deletion(broker, group, status.log.end.0);
