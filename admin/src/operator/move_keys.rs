@@ -235,7 +235,9 @@ impl Cluster {
             let mut count = 0;
             for queue in self.group_queues(&group, topic).await {
                 let mark = *task.marks.entry((queue.broker, queue.queue)).or_insert(queue.offsets.broker);
-                count += (mark - queue.offsets.consumer).max(0) as u64;
+                // Unclaimed jobs have no order, and their worker may never start.
+                let unclaimed = queue.offsets.unclaimed.unwrap_or(0);
+                count += (mark - queue.offsets.consumer - unclaimed).max(0) as u64;
             }
             remaining.extend((count > 0).then_some((group, count)));
         }

@@ -56,7 +56,8 @@ impl<S: Store> Broker<S> {
         if let Some(lite) = self.lite_progress(group, topic) {
             // All lite topics share one row, whose offsets are counters.
             let [consumer, pull, broker] = [0, lite.in_flight, lite.lag].map(|ahead| (lite.consumed + ahead) as i64);
-            let offsets = ConsumeOffset { broker, consumer, pull, last_timestamp: lite.oldest.map_or(0, |at| at.0) };
+            let last_timestamp = lite.oldest.map_or(0, |at| at.0);
+            let offsets = ConsumeOffset { broker, consumer, pull, last_timestamp, unclaimed: None };
             return ConsumeStats { queues: [(self.message_queue(topic, 0), offsets)].into(), consume_tps };
         }
         let mut rows = Vec::with_capacity(queues as usize);
@@ -77,11 +78,13 @@ impl<S: Store> Broker<S> {
             };
             let expired = self.expired_end(key, id) as i64;
             let (consumer, pull) = (consumer.max(expired), pull.max(expired));
+            let unclaimed = self.tables.offsets.count_unclaimed(&(group.into(), topic.into(), id), i64::MAX);
             let offsets = ConsumeOffset {
                 broker: self.log.queues().bounds(key, id).max as i64,
                 consumer,
                 pull,
                 last_timestamp: self.store_time(times, key, id, (consumer as u64).checked_sub(1)),
+                unclaimed: (unclaimed > 0).then_some(unclaimed as i64),
             };
             rows.push((self.message_queue(topic, id), offsets));
         }

@@ -80,15 +80,19 @@ impl<S: Store> Broker<S> {
             add(Kind::Unread, "", self.count_unread(topic));
         }
         for group in groups {
-            let (mut count, mut in_flight) = (0, 0);
+            let mut count = 0;
+            let mut in_flight = 0;
+            let mut unclaimed = 0;
             for (id, end) in self.queue_ends(topic) {
                 let from = self.claimed_from(group, &Source::Queue(topic.key, id)).min(end);
                 count += end - from - offsets.acknowledged_in(group, name, id, from as i64..end as i64) as u64;
                 in_flight += offsets.in_flight_stats(group, name, id).map_or(0, |(count, _)| count as u64);
+                unclaimed += offsets.count_unclaimed(&(group.into(), name.into(), id), i64::MAX);
             }
             let kind = if self.has_hold(group, name) { Kind::Held } else { Kind::Backlog };
             add(if is_retry { Kind::Retries } else { kind }, group, count.saturating_sub(in_flight));
-            add(Kind::InFlight, group, in_flight);
+            add(Kind::InFlight, group, in_flight.saturating_sub(unclaimed));
+            add(Kind::Unclaimed, group, unclaimed);
         }
     }
 

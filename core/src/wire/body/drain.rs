@@ -66,6 +66,8 @@ crate::named_enum! {
         Backlog = "backlog",
         /// Popped messages that are not acknowledged.
         InFlight = "in-flight",
+        /// Jobs that wait for a worker with a matching filter.
+        Unclaimed = "unclaimed",
         Retries = "retries",
         /// The backlog of a group with a hold.
         Held = "held",

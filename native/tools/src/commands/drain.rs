@@ -184,6 +184,7 @@ impl Drain {
         match kind {
             Kind::Backlog | Kind::Retries | Kind::Held => "wait for the group; if it is unused, delete it",
             Kind::InFlight => "wait for acks",
+            Kind::Unclaimed => "start a worker whose filter matches, or set the group's attribute filter.tags",
             Kind::Transactions => "wait for their producers",
             Kind::Edge => "wait for its report; if it is gone, run `skylark edge forget`",
             Kind::Unread if !self.move_unread => "wait for a reader, or pass --move-unread",

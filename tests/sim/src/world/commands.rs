@@ -8,11 +8,12 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use skylark_admin::operator::{Cluster, Drain, DrainHost, TopicChange};
+use skylark_admin::operator::{Cluster, Drain, DrainHost, GroupChange, TopicChange};
 use skylark_admin::{CommandError, Exchange, Invocation, Transport};
 use skylark_core::ids::Call;
 use skylark_core::session::{Incoming, Session};
 use skylark_core::time::Unix;
+use skylark_core::wire::body::drain::ObligationKind;
 use skylark_core::wire::reply::Reply;
 
 use super::{Event, OPERATOR, World};
@@ -70,7 +71,14 @@ impl Host {
         let cluster = &Cluster::discover(Invocation::new(self.clone(), namesrvs, None), &[], None).await?;
         if step.kind == StepKind::Drain {
             let drain = Drain { cluster, host: &self, broker: &broker_name(step.a as usize), moves_unread: true };
-            return drain.advance().await?.map_or(Ok(()), |left| Err(CommandError::Failed(format!("{left:?}"))));
+            let Some(left) = drain.advance().await? else { return Ok(()) };
+            // No worker ever matches the other tags, so the operator declares the filter, as the command advises.
+            let attributes = vec![("filter.tags".into(), "a || b".into())];
+            let change = GroupChange { attributes, ..GroupChange::default() };
+            for obligation in left.iter().filter(|it| it.kind == ObligationKind::Unclaimed) {
+                cluster.update_group(cluster.plan_group_change(&obligation.group, &change, false).await).await;
+            }
+            return Err(CommandError::Failed(format!("{left:?}")));
         }
         let change = TopicChange { write_queues: Some(step.c as i32), ..TopicChange::default() };
         let plan = cluster.plan_topic_change(&topic_name(0), &change, false).await;

@@ -105,6 +105,12 @@ impl ConsumerOffsets {
     pub fn count_rejected(&self, queue: &GroupQueue, readers: impl Iterator<Item = u64>) -> u64 {
         let Some(state) = self.in_flight.table.get(queue).filter(|state| state.has_unclaimed) else { return 0 };
         let end = readers.map(|reader| state.cursors.get(&reader).copied().unwrap_or(0)).min().unwrap_or(0);
+        self.count_unclaimed(queue, end)
+    }
+
+    /// Returns the number of unclaimed messages below the offset `end`.
+    pub fn count_unclaimed(&self, queue: &GroupQueue, end: i64) -> u64 {
+        let Some(state) = self.in_flight.table.get(queue).filter(|state| state.has_unclaimed) else { return 0 };
         state.messages.range(..end).filter(|(_, message)| message.is_unclaimed()).count() as u64
             + state.overflow.count(0..end) as u64
     }
