@@ -62,60 +62,13 @@
 
 extern crate alloc;
 
-// Floor 1, state: what does this broker hold?
-mod clients; // connections, their identities and quotas, and the members of groups
-pub mod log; // the CommitLog, ConsumeQueues, watermarks, flushes and disk usage
-mod parked; // requests that wait for a message or for a read from storage
-#[cfg(feature = "raft")]
-pub mod raft_frame; // the messages between Raft nodes
-mod recording; // counts failures and notes changes, for the reports of floor 6
-mod role; // master, slave, leader or follower
-mod saved_settings; // the settings that were changed at runtime
-pub mod sql; // SQL92 filters
-mod tables; // topics, groups, consumer offsets, users and the catalog's copy
-#[cfg(feature = "grpc")]
-pub mod view; // read-only settings for the gRPC and HTTP handlers
-
-// Floor 2, commit: when does a change count?
-mod commit; // once it is saved, or committed by the Raft group
-mod registration; // for a topic, also once the NameServers know it
-
-// Floor 3, limits: what may be read and written?
-mod limits; // served offsets, holds, and space for a write
-mod losses; // the messages that consumers can no longer get
-
-// Floor 4, messaging: how is a message accepted and delivered?
-mod consume; // pull, pop, send-back and queue assignment
-mod deferred; // delay-level, timer and transactional messages
-mod dispatch; // wakes consumers and acknowledges sends when a watermark advances
-mod lanes; // conditional sends
-mod lite; // lite consumer groups
-mod members; // heartbeats and queue locks
-mod produce; // send, request-reply and recall
-mod query; // finds messages by key or position
-mod topics; // creates and deletes topics
-
-// Floor 5, upkeep: what must be copied, saved or deleted?
-mod access; // applies changed users to connections
-mod bridge_status; // the reports of local bridges
-mod edges; // the reports of a center's edges
-mod expiry; // removes expired lite topics
-mod persist; // saves the tables
-mod replication; // master-slave replication and Raft
-mod retention; // decides where the log may start
-mod settings; // changes settings at runtime
-
-// Floor 6, administration: what does an operator or another server ask?
-mod activity; // the lag, failures and waiting retries of groups
-mod admin; // the requests of admin tools
-mod catalog; // follows or owns the cluster's catalog
-#[cfg(not(target_family = "wasm"))]
-mod drain; // empties a broker, and receives the messages of another one
-mod history; // an hour of samples, and recent events
-pub mod metrics; // counters and Prometheus output
-
-// Floor 7, the machine: routes each input, and runs `advance`.
+mod administration;
+mod commit;
+mod limits;
 mod machine;
+mod messaging;
+mod state;
+mod upkeep;
 
 #[cfg(feature = "testing")]
 #[path = "../tests/kit/mod.rs"]
@@ -123,10 +76,16 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
+pub use administration::metrics::prometheus::Metrics;
 pub use limits::state::{HoldCounts, TopicCounts};
 pub use machine::{Broker, Status};
 use machine::{HandlerResult, bad_body, not_supported};
 #[cfg(feature = "raft")]
-pub use replication::raft::change::count_table_changes;
+pub use state::raft_frame;
+#[cfg(feature = "grpc")]
+pub use state::view;
+pub use state::{log, sql};
 #[cfg(feature = "raft")]
-pub use replication::raft::status::RaftStatus;
+pub use upkeep::replication::raft::change::count_table_changes;
+#[cfg(feature = "raft")]
+pub use upkeep::replication::raft::status::RaftStatus;

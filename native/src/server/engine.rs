@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 
-use skylark_broker::metrics::prometheus::Metrics;
+use skylark_broker::Metrics;
 use skylark_core::ids::{ConnAddrs, ConnId, LinkId};
 use skylark_core::output::{Output, Resync, ServerEvent};
 use skylark_core::time::Now;

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use skylark_broker::Broker;
-use skylark_broker::metrics::prometheus::Metrics;
+use skylark_broker::Metrics;
 pub use skylark_core::machine::{Admission, Machine};
 use skylark_core::time::Now;
 use skylark_core::wire::reply::Reply;

@@ -9,7 +9,7 @@ use futures::FutureExt as _;
 use skylark_admin::Exchange;
 use skylark_admin::operator::Cluster;
 use skylark_admin::{Invocation, Transport};
-use skylark_broker::metrics::prometheus::Metrics;
+use skylark_broker::Metrics;
 use skylark_client_core::{
     Allocation, Event, Handling, OutgoingMessage, RetryPolicy, SendOptions, Source, StartFrom, SubscribeOptions,
 };

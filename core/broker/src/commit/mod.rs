@@ -1,7 +1,11 @@
-//! Holds back the response to a change until the change is saved or committed.
+//! Floor 2, commit: when does a change count?
+//!
+//! The response to a change waits until the change is saved, or committed by the Raft group. For a topic, it also waits
+//! until the NameServers know the change (`registration`).
 
 #[cfg(feature = "raft")]
 pub mod raft;
+pub mod registration;
 pub mod semi_sync;
 
 use skylark_core::backend::table_writer::{Version, not_saved};
@@ -10,8 +14,8 @@ use skylark_core::ids::{Call, LogPos};
 use skylark_core::wire::reply::Reply;
 use skylark_store::{Store, StoreError, Table};
 
-use crate::log::Watermark;
-use crate::tables::recent_topics::LARGE_TABLE;
+use crate::state::log::Watermark;
+use crate::state::tables::recent_topics::LARGE_TABLE;
 use crate::{Broker, HandlerResult};
 
 /// The number of responses that wait for a save of the offset table at which jobs no longer wait.

@@ -7,12 +7,12 @@ use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_store::Store;
 use skylark_store::consume_queue::TopicKey;
 
-use crate::log::Watermark;
 use crate::machine::{PendingAck, not_master};
-use crate::replication::raft::change::Change;
-use crate::replication::raft::entries::ENTRY_MARKER_BYTES;
-use crate::replication::raft::pending::{LeaderState, Row};
-use crate::tables::offsets::in_flight::GroupQueue;
+use crate::state::log::Watermark;
+use crate::state::tables::offsets::in_flight::GroupQueue;
+use crate::upkeep::replication::raft::change::Change;
+use crate::upkeep::replication::raft::entries::ENTRY_MARKER_BYTES;
+use crate::upkeep::replication::raft::pending::{LeaderState, Row};
 use crate::{Broker, HandlerResult};
 
 /// Maximum length in bytes of the client id in a lock request. The limit ensures that a lock change fits in an entry.

@@ -11,7 +11,7 @@ use skylark_core::time::Instant;
 use skylark_store::Store;
 
 use crate::Broker;
-use crate::log::Watermark;
+use crate::state::log::Watermark;
 
 #[derive(Debug, Default)]
 pub struct SemiSync {

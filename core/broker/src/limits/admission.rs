@@ -12,13 +12,13 @@ use skylark_store::Store;
 
 use super::bridges::BridgeSend;
 use crate::Broker;
-use crate::consume::source::Source;
-use crate::history::events::EventKind;
+use crate::administration::history::events::EventKind;
 use crate::limits::state::Blocker;
-use crate::log::AppendError;
 use crate::machine::not_master;
-use crate::produce::types::{PutError, STORE_FAILED, unavailable};
-use crate::tables::topics::{DLQ, RETRY};
+use crate::messaging::consume::source::Source;
+use crate::messaging::produce::types::{PutError, STORE_FAILED, unavailable};
+use crate::state::log::AppendError;
+use crate::state::tables::topics::{DLQ, RETRY};
 
 /// An upper bound on the bytes of a record besides its body and the producer's properties, unless its names are
 /// unusually long.

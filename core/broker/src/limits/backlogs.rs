@@ -14,9 +14,9 @@ use skylark_store::Store;
 
 use super::state::{Claim, TopicBacklog};
 use crate::Broker;
-use crate::history::events::EventKind;
-use crate::produce::types::{PutError, unavailable};
-use crate::tables::topics::{DLQ, RETRY};
+use crate::administration::history::events::EventKind;
+use crate::messaging::produce::types::{PutError, unavailable};
+use crate::state::tables::topics::{DLQ, RETRY};
 
 pub(crate) const FREE_SPACE_FACTOR: u64 = 8;
 /// Minimum interval between the measurements that refused sends cause, in ms.

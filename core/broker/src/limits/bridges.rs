@@ -8,7 +8,7 @@ use skylark_store::Store;
 
 use crate::Broker;
 use crate::limits::state::{Blocker, Claim};
-use crate::tables::topics::RETRY;
+use crate::state::tables::topics::RETRY;
 
 /// A bridge, and the topic of its send.
 #[derive(Clone, Copy)]

@@ -5,8 +5,8 @@ use skylark_core::ids::QueueOffset;
 use skylark_store::Store;
 
 use crate::Broker;
-use crate::consume::source::Source;
 use crate::limits::state::{Blocker, Claim};
+use crate::messaging::consume::source::Source;
 
 impl<S: Store> Broker<S> {
     /// Runs retention at once if the message that blocked the last run is no longer claimed.

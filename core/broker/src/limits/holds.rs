@@ -14,9 +14,9 @@ use skylark_store::Store;
 use skylark_store::consume_queue::TopicKey;
 
 use crate::Broker;
-use crate::consume::source::Source;
 use crate::limits::state::HoldCounts;
-use crate::tables::offsets::light::parent_of;
+use crate::messaging::consume::source::Source;
+use crate::state::tables::offsets::light::parent_of;
 
 fn is_listed(hold: &Hold, topic: &str) -> bool {
     hold.topics.iter().any(|held| held == topic)

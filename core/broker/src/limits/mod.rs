@@ -1,4 +1,4 @@
-//! Answers which messages are still served, and whether a write fits. Nothing here deletes data; `retention` does.
+//! Floor 3, limits: what may be read and written? Nothing here deletes data; `retention` does.
 //!
 //! | Module | Responsibility |
 //! |---|---|
@@ -7,6 +7,7 @@
 //! | `claims` | whether a message that has blocked retention still does |
 //! | `backlogs` | warns of a topic's backlog, and refuses sends to that topic before it fills the store |
 //! | `admission`, `bridges` | makes a send wait, or refuses it, when the log is full |
+//! | `losses` | the messages that consumers can no longer get |
 
 pub mod admission;
 pub mod backlogs;
@@ -14,5 +15,6 @@ mod bounds;
 pub mod bridges;
 mod claims;
 mod holds;
+pub mod losses;
 mod owed;
 pub mod state;

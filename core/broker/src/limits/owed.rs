@@ -17,9 +17,9 @@ use skylark_core::wire::names::{READER_GROUP, is_system_group};
 use skylark_store::Store;
 
 use crate::Broker;
-use crate::consume::source::Source;
 use crate::limits::state::Claim;
-use crate::tables::topics::{DLQ, REPLY_TOPIC, RETRY};
+use crate::messaging::consume::source::Source;
+use crate::state::tables::topics::{DLQ, REPLY_TOPIC, RETRY};
 
 /// The topic through which Apache's proxies exchange the heartbeats of their consumers.
 const HEARTBEAT_TOPIC: &str = "DefaultHeartBeatSyncerTopic";

@@ -12,9 +12,9 @@ use skylark_store::light::seek::LightLoad;
 use skylark_store::{CacheMiss, Store, StoreError};
 
 use crate::Broker;
-use crate::log::SIZE_SCAN_LOAD;
-use crate::parked::loads::LoadWaiter;
-use crate::registration::PendingRegistration;
+use crate::commit::registration::PendingRegistration;
+use crate::state::log::SIZE_SCAN_LOAD;
+use crate::state::parked::loads::LoadWaiter;
 
 impl<S: Store> Broker<S> {
     /// Routes a response from a client, the master or a NameServer to its handler.

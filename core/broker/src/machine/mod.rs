@@ -35,48 +35,48 @@ use skylark_core::wire::response::Response;
 use skylark_store::recovery::RecoveredStore;
 use skylark_store::{SavedTables, Store, StoreCompletion, StoreRequest, StoreRequestKind, Table};
 
-use super::activity::state::Observations;
-use super::bridge_status::reports::BridgeReports;
-use super::catalog::CatalogState;
-use super::clients::Clients;
-use super::consume::failure::ErrorSlots;
-use super::consume::restart::Restart;
-use super::consume::retry_topics::RetryTopics;
-use super::consume::send_back::SendBack;
-use super::deferred::Deferred;
-use super::deferred::progress::DeliveryProgress;
-use super::deferred::timer::TimerWheel;
-use super::deferred::transaction::Transactions;
-use super::edges::contacts::Contacts;
-use super::expiry::Expiry;
-use super::history::samples::History;
-use super::lanes::Lanes;
-use super::lite::LiteState;
-use super::log::Log;
-use super::losses::list::Losses;
-use super::metrics::counters::Statistics;
-use super::parked::ParkedRequests;
-use super::produce::light::LightBuffers;
-use super::produce::types::unavailable;
-use super::registration::NamesrvLinks;
-use super::replication::Replication;
-use super::replication::ha::master_link::{LOG_LINK, MASTER_LINK, MasterLink};
-use super::replication::ha::slaves::Slaves;
+use crate::administration::activity::state::Observations;
+use crate::administration::catalog::CatalogState;
+use crate::administration::history::samples::History;
+use crate::administration::metrics::counters::Statistics;
+use crate::commit::registration::NamesrvLinks;
+use crate::limits::losses::list::Losses;
+use crate::messaging::consume::failure::ErrorSlots;
+use crate::messaging::consume::restart::Restart;
+use crate::messaging::consume::retry_topics::RetryTopics;
+use crate::messaging::consume::send_back::SendBack;
+use crate::messaging::deferred::Deferred;
+use crate::messaging::deferred::progress::DeliveryProgress;
+use crate::messaging::deferred::timer::TimerWheel;
+use crate::messaging::deferred::transaction::Transactions;
+use crate::messaging::lanes::Lanes;
+use crate::messaging::lite::LiteState;
+use crate::messaging::produce::light::LightBuffers;
+use crate::messaging::produce::types::unavailable;
+use crate::state::clients::Clients;
+use crate::state::log::Log;
+use crate::state::parked::ParkedRequests;
+use crate::state::saved_settings::RuntimeSettings;
+use crate::state::tables::Tables;
+use crate::state::tables::deleted::DeletedTopics;
+use crate::state::tables::edges::Edges;
+use crate::state::tables::offsets::ConsumerOffsets;
+use crate::state::tables::offsets::recent::RecentOffsets;
+use crate::state::tables::recent_topics::RecentTopics;
+use crate::state::tables::request_modes::RequestModes;
+use crate::state::tables::subscription_groups::SubscriptionGroups;
+use crate::state::tables::topics::Topics;
+use crate::upkeep::bridge_status::reports::BridgeReports;
+use crate::upkeep::edges::contacts::Contacts;
+use crate::upkeep::expiry::Expiry;
+use crate::upkeep::replication::Replication;
+use crate::upkeep::replication::ha::master_link::{LOG_LINK, MASTER_LINK, MasterLink};
+use crate::upkeep::replication::ha::slaves::Slaves;
 #[cfg(feature = "raft")]
-use super::replication::raft::connections::restore_empty_queues;
+use crate::upkeep::replication::raft::connections::restore_empty_queues;
 #[cfg(feature = "raft")]
-use super::replication::raft::node::RaftNode;
-use super::retention::RetentionState;
-use super::saved_settings::RuntimeSettings;
-use super::tables::Tables;
-use super::tables::deleted::DeletedTopics;
-use super::tables::edges::Edges;
-use super::tables::offsets::ConsumerOffsets;
-use super::tables::offsets::recent::RecentOffsets;
-use super::tables::recent_topics::RecentTopics;
-use super::tables::request_modes::RequestModes;
-use super::tables::subscription_groups::SubscriptionGroups;
-use super::tables::topics::Topics;
+use crate::upkeep::replication::raft::node::RaftNode;
+use crate::upkeep::retention::RetentionState;
 
 /// Interval between scans for expired clients, locks and quotas, in ms.
 const SCAN_MS: u64 = 10_000;
@@ -140,7 +140,7 @@ pub struct Broker<S: Store> {
     pub(crate) error_slots: ErrorSlots,
     pub(crate) retry_topics: RetryTopics,
     #[cfg(feature = "grpc")]
-    pub(crate) deliveries: super::consume::delivery::GrpcDeliveries,
+    pub(crate) deliveries: crate::messaging::consume::delivery::GrpcDeliveries,
     pub(crate) parked: ParkedRequests<Continuation<S>>,
     pub(crate) links: NamesrvLinks,
     pub(crate) catalog: CatalogState,
@@ -230,7 +230,7 @@ impl<S: Store> Broker<S> {
             config.raft.enabled.then(|| RaftNode::new(&config, saved.replica, &recovered.report, seed, now.mono));
         let mut broker = Self {
             defaults: MessageDefaults {
-                default_properties: crate::settings::default_properties(&config),
+                default_properties: crate::upkeep::settings::default_properties(&config),
                 unique_keys: UniqueKeys::new(config.host.ip(), config.host.port(), (seed >> 32) as u32, seed as u16),
                 last_queue: seed as u32,
                 priority_pops: 0,
@@ -241,9 +241,9 @@ impl<S: Store> Broker<S> {
             replication: Replication {
                 slaves: Slaves::default(),
                 semi_sync: crate::commit::semi_sync::SemiSync::default(),
-                mirror: super::replication::mirror::Mirror::default(),
-                part_repair: super::replication::part_repair::PartRepair::default(),
-                scrub: super::replication::scrub::Scrub::default(),
+                mirror: crate::upkeep::replication::mirror::Mirror::default(),
+                part_repair: crate::upkeep::replication::part_repair::PartRepair::default(),
+                scrub: crate::upkeep::replication::scrub::Scrub::default(),
                 master: (config.role == Role::Slave && !config.raft.enabled).then(|| MasterLink::new(now.mono)),
                 #[cfg(feature = "raft")]
                 raft: node,
@@ -286,7 +286,7 @@ impl<S: Store> Broker<S> {
             error_slots: ErrorSlots::default(),
             retry_topics: RetryTopics::default(),
             #[cfg(feature = "grpc")]
-            deliveries: super::consume::delivery::GrpcDeliveries::default(),
+            deliveries: crate::messaging::consume::delivery::GrpcDeliveries::default(),
             parked: ParkedRequests::default(),
             statistics: Statistics::new(now),
             observations: Observations::default(),

@@ -21,7 +21,7 @@ use skylark_core::wire::request::{Lane, Pop, Request, SendMessage};
 use skylark_store::Store;
 
 use crate::Broker;
-use crate::clients::throttle::quota_exceeded;
+use crate::state::clients::throttle::quota_exceeded;
 
 const QUOTA_SETTINGS: &str = "subjectMessagesPerSecond, subjectBytesPerSecond";
 /// Maximum length of a token holder's client ID in bytes.

@@ -1,7 +1,7 @@
 //! Tests for consumer group configuration, permissions, quotas and filters.
 
 use super::*;
-use crate::view::{BrokerView, GroupView};
+use crate::state::view::{BrokerView, GroupView};
 use skylark_core::wire::body::{GroupConfig, GroupTable};
 use skylark_core::wire::request::{Body, Group};
 use skylark_core::wire::types::TopicConfig;

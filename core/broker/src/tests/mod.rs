@@ -36,9 +36,9 @@ mod tokens;
 mod topic_rules;
 mod visitors;
 
-use super::log::Watermark;
-use super::tables::topics;
 use super::*;
+use crate::state::log::Watermark;
+use crate::state::tables::topics;
 use crate::testing::TestBroker as World;
 use skylark_core::auth::Principal;
 use skylark_core::config::{BrokerConfig, FlushMode, Hold, Role, WhenLogFull};

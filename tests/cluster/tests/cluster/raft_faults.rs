@@ -3,7 +3,7 @@
 
 use std::net::Ipv4Addr;
 
-use skylark_broker::metrics::prometheus::Metrics;
+use skylark_broker::Metrics;
 use skylark_broker::raft_frame::{Origin, RaftEnvelope, RaftPayload};
 use skylark_core::machine::{Admission, Machine};
 use skylark_core::output::ServerEvent;

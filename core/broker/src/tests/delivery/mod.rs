@@ -461,7 +461,7 @@ fn a_filtered_poll_searches_until_its_time_ends() {
 #[test]
 fn an_ordered_push_response_has_one_queue() {
     let mut fixture = Fixture::new(Mode::Ordered);
-    let config = crate::tables::topics::plain_config("T", 2, 6);
+    let config = crate::state::tables::topics::plain_config("T", 2, 6);
     fixture.ok(Request::UpdateTopic { config });
     fixture.consume(PUSH);
     for queue_id in 0..2 {

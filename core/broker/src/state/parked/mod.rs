@@ -1,0 +1,44 @@
+//! Suspended requests: pulls and pops that wait for a message, and requests that wait for a load from storage.
+
+mod load_requests;
+pub mod loads;
+pub mod pops;
+pub mod pulls;
+pub mod reads;
+
+use loads::Loads;
+use pops::HeldPop;
+use pulls::HeldPull;
+use reads::ParkedReads;
+
+use crate::messaging::consume::source::Source;
+use skylark_core::ordered::OrdSet;
+use skylark_core::prelude::*;
+use skylark_store::CacheMiss;
+
+/// All suspended requests. `F` is the callback that resumes a request once its data has been read from storage.
+#[derive(Debug)]
+pub struct ParkedRequests<F> {
+    /// Pulls that wait at the end of their queue.
+    pub pulls: ParkedReads<HeldPull>,
+    /// Pop and notification requests that wait for a message.
+    pub pops: ParkedReads<HeldPop>,
+    /// Storage reads in progress, with the requests that wait for their data.
+    pub loads: Loads<F>,
+    /// The loads that repeated sends have started since the last periodic scan.
+    pub dedup_loads: OrdSet<CacheMiss>,
+    /// The group and the queue of each commit that waits for a load. Entries outlive their loads.
+    pub commits: Vec<(String, Source, CacheMiss)>,
+}
+
+impl<F> Default for ParkedRequests<F> {
+    fn default() -> Self {
+        Self {
+            pulls: ParkedReads::default(),
+            pops: ParkedReads::default(),
+            loads: Loads::default(),
+            dedup_loads: OrdSet::new(),
+            commits: Vec::new(),
+        }
+    }
+}

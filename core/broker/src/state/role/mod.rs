@@ -1,0 +1,42 @@
+//! The broker's role among its replicas.
+
+#[cfg(feature = "raft")]
+pub mod raft;
+
+use skylark_core::config::Role;
+use skylark_store::Store;
+
+use crate::Broker;
+use crate::machine::Status;
+use crate::state::log::Watermark;
+
+impl<S: Store> Broker<S> {
+    /// Returns whether this broker is a slave or Raft follower, which appends only replicated data.
+    pub(crate) fn is_slave(&self) -> bool {
+        self.config.role == Role::Slave
+    }
+
+    /// Returns why this broker must neither register with NameServers nor serve messages, or `None` if it may.
+    pub(crate) fn exclusion(&self) -> Option<&'static str> {
+        let refusal = "this broker has the store of another broker; see its log";
+        self.catalog.is_store_refused.then_some(refusal).or_else(|| self.raft_exclusion())
+    }
+
+    /// Returns the broker's current role and log positions.
+    pub fn status(&self) -> Status {
+        let role = match (self.config.role, self.is_raft_node()) {
+            (Role::Slave, true) => "FOLLOWER",
+            (_, true) => "LEADER",
+            (Role::Slave, false) => "SLAVE",
+            (Role::SyncMaster, false) => "SYNC_MASTER",
+            (Role::SemiSyncMaster, false) => "SEMI_SYNC_MASTER",
+            (Role::AsyncMaster, false) => "ASYNC_MASTER",
+        };
+        Status {
+            role,
+            end: self.log.end(),
+            flushed: self.log.watermark(Watermark::Flushed),
+            visible: self.log.visible(),
+        }
+    }
+}

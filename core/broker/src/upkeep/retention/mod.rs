@@ -1,0 +1,262 @@
+//! Decides where the log may start. The log proposes deletions for age, disk usage and `maxLogBytes`, and this module
+//! weighs each one against the claims on the segments.
+//!
+//! | Claim | Effect |
+//! |---|---|
+//! | The other nodes of a Raft group | The leader decides, and disk usage counts only on a majority (`raft::log_start`) |
+//! | A delayed, timer or half message | It is carried to the end of the log, or else limits the deletion (`pending`) |
+//! | A topic's retention | Its records are copied out of the segments, unless they yield to a shortage of space (`plan`, `space`, `keep`) |
+//! | An owed message (`limits::owed`) | It is copied too, or else limits the deletion (`owed`, `space`, `scan`) |
+//! | A durable lane | It is renewed first |
+//!
+//! `deletion` runs the stages of a run. `measure` sizes each topic's backlog, and `limits::admission` makes a send wait, or
+//! refuses it, when the log is full. `erasure` makes the segments of a quiet broker due. Claims have no state of their own, so they also apply on replicas and after a restart.
+//!
+//! Invariants (DUR-8, DUR-9, DUR-11):
+//! - An owed message is deleted only if its topic's retention or a setting asks for that.
+//! - History (DUR-13), a held message or a deferred one is deleted early only with `whenLogFull=dropOldest`.
+//! - A replica whose disk is completely full may delete any of them.
+//! - A run that precedes the need for space (`log::headroom`) overrides no group's claim.
+//! - The broker that decides to delete a claimed message reports the loss.
+//! - Nothing that ends a claim is refused at the limit: commits, a holding group's dead letters, and deliveries of
+//!   deferred messages.
+
+mod deletion;
+mod erasure;
+#[cfg(not(target_family = "wasm"))]
+mod export;
+mod history;
+mod keep;
+mod measure;
+mod merge;
+mod owed;
+mod pending;
+mod plan;
+mod report;
+mod resolved;
+mod scan;
+mod shares;
+mod space;
+
+use skylark_core::backend::table_writer::TableVersions;
+use skylark_core::ids::{LogPos, QueueOffset};
+use skylark_core::ordered::OrdMap;
+use skylark_core::prelude::*;
+use skylark_core::retention::Reason;
+use skylark_core::time::Instant;
+use skylark_core::wire::body::losses::Loss;
+use skylark_store::CacheMiss;
+use skylark_store::consume_queue::TopicKey;
+
+use crate::limits::state::{Backlogs, Blocker, Claim, HoldCounts, Obstacle, Resolved};
+use crate::messaging::consume::source::Source;
+use crate::state::log::PlannedDeletion;
+
+/// The first message of a queue that a group has not committed.
+#[derive(Clone, Debug)]
+struct Head {
+    /// An index into [`Run::claims`].
+    claim: usize,
+    source: Source,
+    offset: QueueOffset,
+    /// The end of the messages that the group had popped when their deletion started.
+    popped_end: QueueOffset,
+}
+
+/// One retention run, from the log's proposal to the report of its losses.
+#[derive(Debug)]
+struct Run {
+    stage: Stage,
+    plan: PlannedDeletion,
+    /// The start and the end of the log when the run began.
+    old_start: LogPos,
+    old_end: LogPos,
+    /// The new start that the claims found so far allow.
+    limit: LogPos,
+    /// Every claim below this position yields.
+    droppable: LogPos,
+    /// Whether this replica has the parts of its master or leader, and makes none itself.
+    is_mirrored: bool,
+    /// The share of each topic that may keep records.
+    shares: OrdMap<String, shares::Share>,
+    /// Whether the run looks for the oldest owed message of every topic, and measures the backlogs.
+    is_measuring: bool,
+    /// Whether the run ends after that measurement. The log has not proposed such a run.
+    is_dry: bool,
+    owed: owed::Owed,
+    /// The position below which each topic with a retention of its own has expired.
+    expired: OrdMap<String, LogPos>,
+    /// The topic table's count of changed retentions when the run began.
+    retention_changes: u64,
+    /// The effect of the run on history.
+    history: space::History,
+    /// Whether the run deletes parts.
+    has_drops: bool,
+    /// Whether the run leaves segments that are due to the next one.
+    is_partial: bool,
+    claims: Vec<Claim>,
+    /// The heads whose log position is still unknown.
+    heads: Vec<Head>,
+    /// The queues of deferred messages that remain to be read, each with the offset to continue at.
+    deferred: Vec<((TopicKey, u32), QueueOffset)>,
+    /// The time from which the run has waited for a deferred message to be delivered or carried.
+    waiting_since: Option<Instant>,
+    /// Whether that message cannot be carried.
+    awaits_delivery: bool,
+    /// The position of the oldest held message that was found so far, by group.
+    floors: OrdMap<String, LogPos>,
+    /// The message that sets `limit`.
+    blocker: Option<Blocker>,
+    /// The heads below `plan.for_cap` whose claims do not yield, one for each claim and bridge.
+    obstacles: Vec<Obstacle>,
+    /// The heads whose claims yield, each with its log position.
+    lost_heads: Vec<(LogPos, Head)>,
+    /// The number and the latest due time of the deferred messages that yield, by the start of their segment, their topic,
+    /// and whether it is held.
+    lost_deferred: OrdMap<(LogPos, String, bool), (u64, i64)>,
+}
+
+impl Run {
+    fn reason(&self) -> Reason {
+        if self.limit > self.old_start || !self.has_drops {
+            self.plan.reason(self.limit)
+        } else {
+            self.plan.reason(self.plan.target().min(self.old_start.plus(1)))
+        }
+    }
+}
+
+/// The step that a retention run has reached.
+#[derive(Debug)]
+enum Stage {
+    /// Reading the new entries of the resend log.
+    Resolving,
+    /// Deciding which records survive. Holds the queues that remain to be read for the topics' retentions.
+    Planning(Vec<(TopicKey, u32)>),
+    /// Listing the claims.
+    Starting,
+    Scanning,
+    /// Waiting until the durable lanes that end in the segments are renewed.
+    Renewing,
+    /// Waiting until the commits, copies and lane markers that released the segments are durable.
+    Saving {
+        log_end: LogPos,
+        tables: TableVersions,
+    },
+    /// Deleting and writing parts.
+    Copying(Box<keep::Copier>),
+    /// The log has been told to delete claimed messages. It may have to wait for a checkpoint before it starts.
+    Deleting {
+        has_started: bool,
+    },
+    /// Counting the deleted messages.
+    Counting(Tally),
+}
+
+/// The messages that a run has deleted despite a claim.
+#[derive(Debug, Default)]
+struct Tally {
+    /// By index of the claim.
+    losses: OrdMap<usize, Loss>,
+    /// The highest count of a hold in each queue, and that hold's claim. A message that several groups hold counts once.
+    held: OrdMap<Source, (u64, usize)>,
+}
+
+/// The current retention run, and the results of the previous ones.
+#[derive(Debug, Default)]
+pub struct RetentionState {
+    run: Option<Box<Run>>,
+    erasure: erasure::Erasure,
+    /// Whether the broker was a replica in the latest run, and its Raft term.
+    role: (bool, i64),
+    /// The time at which the current stage continues even without a storage completion.
+    pub deadline: Option<Instant>,
+    /// The last load that the current stage requested.
+    awaited: Option<CacheMiss>,
+    /// An offset in the timer topic below which no message is pending.
+    timer_end: QueueOffset,
+    /// An offset in the timer topic below which every message is enqueued or is the copy of a due one.
+    due_copies_end: QueueOffset,
+    /// The oldest record with a copy that may not be durable, and the end of the newest copy.
+    copied: Option<(LogPos, LogPos)>,
+    /// The log position at which the current pass of carrying messages forward began, and the bytes that it has carried.
+    carried: (LogPos, u64),
+    /// The position of the oldest held message as of the last retention run, by group.
+    floors: OrdMap<String, LogPos>,
+    pub blocker: Option<Blocker>,
+    /// The last run's [`Run::obstacles`], and the position up to which it searched for them.
+    pub obstacles: Vec<Obstacle>,
+    pub obstacles_end: LogPos,
+    /// The name of the latest bridge that an obstacle has paused, by the topic of its send.
+    pub paused: OrdMap<String, String>,
+    /// Whether the broker refuses producers' sends because of `blocker`.
+    pub is_refusing: bool,
+    /// The size of the log at startup, which exceeds `maxLogBytes` if that limit was lowered.
+    pub initial_size: u64,
+    /// The space that was missing for the latest copy. It doubles with each further failure.
+    missing_bytes: u64,
+    free_at_failure: u64,
+    /// The earliest time at which dropped messages are added to the history again.
+    next_drop_event: Instant,
+    /// The highest offset at which each queue was pulled, from the first send of a bridge on.
+    pub read_ends: Option<OrdMap<(TopicKey, u32), QueueOffset>>,
+    pub counts: HoldCounts,
+    pub backlogs: Backlogs,
+    pub resolved: Resolved,
+}
+
+impl RetentionState {
+    /// Creates the state for a log of `size` bytes that starts at `start`.
+    pub fn new(start: LogPos, size: u64, max_log_bytes: u64) -> Self {
+        // Without a size limit, the first measurement waits for the first scheduled run.
+        let valid_until = if max_log_bytes > 0 { start.plus(max_log_bytes / 2) } else { LogPos(u64::MAX) };
+        Self { initial_size: size, backlogs: Backlogs { valid_until, ..Backlogs::default() }, ..Self::default() }
+    }
+
+    /// Returns whether a deferred message keeps retention from freeing space. Transactions may then end above the disk
+    /// usage threshold.
+    pub fn is_waiting_for_deferred(&self) -> bool {
+        self.is_blocked_by_deferred() || self.run.as_ref().is_some_and(|run| run.waiting_since.is_some())
+    }
+
+    pub fn is_changing_parts(&self) -> bool {
+        self.run.as_ref().is_some_and(|run| !run.is_mirrored)
+    }
+
+    /// Returns whether the current run waits for the delivery of a message that it cannot carry.
+    pub fn awaits_delivery(&self) -> bool {
+        self.run.as_ref().is_some_and(|run| run.awaits_delivery)
+    }
+
+    /// Returns whether the current run deletes the record at `at`, and has yet to count its loss.
+    pub fn is_loss_uncounted(&self, at: LogPos) -> bool {
+        self.run.as_ref().filter(|run| at < run.limit).is_some_and(|run| match run.stage {
+            Stage::Copying(_) | Stage::Deleting { has_started: false } => run.has_drops && at < run.old_start,
+            Stage::Deleting { .. } | Stage::Counting(_) => true,
+            _ => false,
+        })
+    }
+
+    pub fn is_blocked_by_deferred(&self) -> bool {
+        self.blocker.as_ref().is_some_and(|blocker| blocker.queue.is_none())
+    }
+
+    /// Records that the record at `source` has a copy that ends at `end`. The record stays until the copy is durable.
+    pub fn on_copied(&mut self, source: LogPos, end: LogPos, durable: LogPos) {
+        let earlier = self.copied.filter(|(_, end)| *end > durable);
+        self.copied = Some((earlier.map_or(source, |(oldest, _)| oldest.min(source)), end));
+    }
+
+    /// Records a pull at `offset`, which shows the progress of readers that commit no offsets.
+    pub fn on_pull(&mut self, source: &Source, offset: QueueOffset) {
+        if let (Some(ends), Source::Queue(topic, id)) = (&mut self.read_ends, source) {
+            let end = ends.entry((*topic, *id)).or_default();
+            *end = offset.max(*end);
+        }
+    }
+
+    /// Returns the position of a group's oldest held message as of the last retention run.
+    pub fn floor(&self, group: &str) -> Option<LogPos> {
+        self.floors.get(group).copied()
+    }
+}
