@@ -76,7 +76,9 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use administration::metrics::prometheus::Metrics;
+pub use crate::administration::metrics::Metrics;
+#[cfg(feature = "raft")]
+pub use crate::state::replication::raft::change::count_table_changes;
 pub use limits::state::{HoldCounts, TopicCounts};
 pub use machine::{Broker, Status};
 use machine::{HandlerResult, bad_body, not_supported};
@@ -85,7 +87,5 @@ pub use state::raft_frame;
 #[cfg(feature = "grpc")]
 pub use state::view;
 pub use state::{log, sql};
-#[cfg(feature = "raft")]
-pub use upkeep::replication::raft::change::count_table_changes;
 #[cfg(feature = "raft")]
 pub use upkeep::replication::raft::status::RaftStatus;

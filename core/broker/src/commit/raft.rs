@@ -9,10 +9,10 @@ use skylark_store::consume_queue::TopicKey;
 
 use crate::machine::{PendingAck, not_master};
 use crate::state::log::Watermark;
+use crate::state::replication::raft::change::Change;
+use crate::state::replication::raft::pending::{LeaderState, Row};
 use crate::state::tables::offsets::in_flight::GroupQueue;
-use crate::upkeep::replication::raft::change::Change;
 use crate::upkeep::replication::raft::entries::ENTRY_MARKER_BYTES;
-use crate::upkeep::replication::raft::pending::{LeaderState, Row};
 use crate::{Broker, HandlerResult};
 
 /// Maximum length in bytes of the client id in a lock request. The limit ensures that a lock change fits in an entry.

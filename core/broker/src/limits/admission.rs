@@ -12,12 +12,12 @@ use skylark_store::Store;
 
 use super::bridges::BridgeSend;
 use crate::Broker;
-use crate::administration::history::events::EventKind;
 use crate::limits::state::Blocker;
 use crate::machine::not_master;
-use crate::messaging::consume::source::Source;
-use crate::messaging::produce::types::{PutError, STORE_FAILED, unavailable};
+use crate::state::history::events::EventKind;
 use crate::state::log::AppendError;
+use crate::state::put::{PutError, STORE_FAILED, unavailable};
+use crate::state::source::Source;
 use crate::state::tables::topics::{DLQ, RETRY};
 
 /// An upper bound on the bytes of a record besides its body and the producer's properties, unless its names are

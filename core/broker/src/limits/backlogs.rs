@@ -14,8 +14,8 @@ use skylark_store::Store;
 
 use super::state::{Claim, TopicBacklog};
 use crate::Broker;
-use crate::administration::history::events::EventKind;
-use crate::messaging::produce::types::{PutError, unavailable};
+use crate::state::history::events::EventKind;
+use crate::state::put::{PutError, unavailable};
 use crate::state::tables::topics::{DLQ, RETRY};
 
 pub(crate) const FREE_SPACE_FACTOR: u64 = 8;

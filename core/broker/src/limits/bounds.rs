@@ -12,7 +12,7 @@ use skylark_store::consume_queue::{CqUnit, OffsetRange, TopicKey};
 use skylark_store::light::LightState;
 use skylark_store::{CacheMiss, Store};
 
-use crate::messaging::consume::source::Source;
+use crate::state::source::Source;
 use crate::{Broker, HandlerResult};
 
 impl<S: Store> Broker<S> {

@@ -6,7 +6,7 @@ use skylark_store::Store;
 
 use crate::Broker;
 use crate::limits::state::{Blocker, Claim};
-use crate::messaging::consume::source::Source;
+use crate::state::source::Source;
 
 impl<S: Store> Broker<S> {
     /// Runs retention at once if the message that blocked the last run is no longer claimed.

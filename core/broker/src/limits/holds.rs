@@ -15,7 +15,7 @@ use skylark_store::consume_queue::TopicKey;
 
 use crate::Broker;
 use crate::limits::state::HoldCounts;
-use crate::messaging::consume::source::Source;
+use crate::state::source::Source;
 use crate::state::tables::offsets::light::parent_of;
 
 fn is_listed(hold: &Hold, topic: &str) -> bool {

@@ -12,8 +12,10 @@
 pub mod admission;
 pub mod backlogs;
 mod bounds;
+pub mod bridge_reports;
 pub mod bridges;
 mod claims;
+pub mod expiry;
 mod holds;
 pub mod losses;
 mod owed;

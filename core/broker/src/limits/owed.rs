@@ -18,7 +18,7 @@ use skylark_store::Store;
 
 use crate::Broker;
 use crate::limits::state::Claim;
-use crate::messaging::consume::source::Source;
+use crate::state::source::Source;
 use crate::state::tables::topics::{DLQ, REPLY_TOPIC, RETRY};
 
 /// The topic through which Apache's proxies exchange the heartbeats of their consumers.

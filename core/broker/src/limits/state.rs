@@ -5,7 +5,7 @@ use skylark_core::ordered::OrdMap;
 use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Unix};
 
-use crate::messaging::consume::source::Source;
+use crate::state::source::Source;
 
 /// A consumer group's claim on the messages of a topic that it has not committed.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,8 +12,8 @@ use skylark_store::light::seek::LightLoad;
 use skylark_store::{CacheMiss, Store, StoreError};
 
 use crate::Broker;
-use crate::commit::registration::PendingRegistration;
 use crate::state::log::SIZE_SCAN_LOAD;
+use crate::state::namesrv_links::PendingRegistration;
 use crate::state::parked::loads::LoadWaiter;
 
 impl<S: Store> Broker<S> {

@@ -35,28 +35,35 @@ use skylark_core::wire::response::Response;
 use skylark_store::recovery::RecoveredStore;
 use skylark_store::{SavedTables, Store, StoreCompletion, StoreRequest, StoreRequestKind, Table};
 
-use crate::administration::activity::state::Observations;
-use crate::administration::catalog::CatalogState;
-use crate::administration::history::samples::History;
-use crate::administration::metrics::counters::Statistics;
-use crate::commit::registration::NamesrvLinks;
+use crate::limits::bridge_reports::BridgeReports;
+use crate::limits::expiry::Expiry;
 use crate::limits::losses::list::Losses;
-use crate::messaging::consume::failure::ErrorSlots;
 use crate::messaging::consume::restart::Restart;
 use crate::messaging::consume::retry_topics::RetryTopics;
 use crate::messaging::consume::send_back::SendBack;
-use crate::messaging::deferred::Deferred;
-use crate::messaging::deferred::progress::DeliveryProgress;
-use crate::messaging::deferred::timer::TimerWheel;
-use crate::messaging::deferred::transaction::Transactions;
 use crate::messaging::lanes::Lanes;
 use crate::messaging::lite::LiteState;
 use crate::messaging::produce::light::LightBuffers;
-use crate::messaging::produce::types::unavailable;
+use crate::state::catalog::CatalogState;
 use crate::state::clients::Clients;
+use crate::state::deferred::Deferred;
+use crate::state::deferred::progress::DeliveryProgress;
+use crate::state::deferred::timer::TimerWheel;
+use crate::state::deferred::transaction::Transactions;
+use crate::state::failure::ErrorSlots;
+use crate::state::history::History;
 use crate::state::log::Log;
+use crate::state::namesrv_links::NamesrvLinks;
+use crate::state::observations::Observations;
 use crate::state::parked::ParkedRequests;
+use crate::state::put::unavailable;
+use crate::state::replication::Replication;
+use crate::state::replication::master_link::{LOG_LINK, MASTER_LINK, MasterLink};
+#[cfg(feature = "raft")]
+use crate::state::replication::raft::node::RaftNode;
+use crate::state::replication::slaves::Slaves;
 use crate::state::saved_settings::RuntimeSettings;
+use crate::state::statistics::Statistics;
 use crate::state::tables::Tables;
 use crate::state::tables::deleted::DeletedTopics;
 use crate::state::tables::edges::Edges;
@@ -66,16 +73,9 @@ use crate::state::tables::recent_topics::RecentTopics;
 use crate::state::tables::request_modes::RequestModes;
 use crate::state::tables::subscription_groups::SubscriptionGroups;
 use crate::state::tables::topics::Topics;
-use crate::upkeep::bridge_status::reports::BridgeReports;
 use crate::upkeep::edges::contacts::Contacts;
-use crate::upkeep::expiry::Expiry;
-use crate::upkeep::replication::Replication;
-use crate::upkeep::replication::ha::master_link::{LOG_LINK, MASTER_LINK, MasterLink};
-use crate::upkeep::replication::ha::slaves::Slaves;
 #[cfg(feature = "raft")]
 use crate::upkeep::replication::raft::connections::restore_empty_queues;
-#[cfg(feature = "raft")]
-use crate::upkeep::replication::raft::node::RaftNode;
 use crate::upkeep::retention::RetentionState;
 
 /// Interval between scans for expired clients, locks and quotas, in ms.
@@ -241,9 +241,9 @@ impl<S: Store> Broker<S> {
             replication: Replication {
                 slaves: Slaves::default(),
                 semi_sync: crate::commit::semi_sync::SemiSync::default(),
-                mirror: crate::upkeep::replication::mirror::Mirror::default(),
-                part_repair: crate::upkeep::replication::part_repair::PartRepair::default(),
-                scrub: crate::upkeep::replication::scrub::Scrub::default(),
+                mirror: crate::state::replication::mirror::Mirror::default(),
+                part_repair: crate::state::replication::part_repair::PartRepair::default(),
+                scrub: crate::state::replication::scrub::Scrub::default(),
                 master: (config.role == Role::Slave && !config.raft.enabled).then(|| MasterLink::new(now.mono)),
                 #[cfg(feature = "raft")]
                 raft: node,

@@ -1,9 +1,9 @@
 //! Wakes suspended consumer requests and acknowledges sends when more of the log has been written, flushed, replicated
 //! or committed.
 
-use super::consume::source::Source;
 use crate::Broker;
 use crate::state::log::{AckOutcome, Dispatched, Watermark};
+use crate::state::source::Source;
 use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;

@@ -9,9 +9,9 @@ use skylark_core::wire::names::{is_system_group, retried_topic};
 use skylark_store::Store;
 
 use crate::Broker;
-use crate::administration::history::events::EventKind;
-use crate::administration::metrics::counters::TopicEvent;
-use crate::messaging::consume::failure::Failure;
+use crate::state::failure::Failure;
+use crate::state::history::events::EventKind;
+use crate::state::statistics::TopicEvent;
 use crate::state::tables::topics::{DLQ, RETRY};
 
 /// Number of samples in which a group's progress is ignored after a reset that its consumers perform. They commit the

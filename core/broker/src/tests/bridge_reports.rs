@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::metrics::{assert_lines, scrape};
 use super::*;
-use crate::upkeep::bridge_status::reports::MAX_BRIDGES;
+use crate::limits::bridge_reports::MAX_BRIDGES;
 use skylark_core::config::Hold;
 use skylark_core::prelude::*;
 use skylark_core::wire::body::bridge::{BridgeState, BridgeStatus, BridgedTopic, Direction};

@@ -2,7 +2,7 @@
 
 use super::consumer_groups::consumer_heartbeat;
 use super::*;
-use crate::administration::metrics::prometheus::Metrics;
+use crate::administration::metrics::Metrics;
 
 /// The labels that every sample starts with.
 pub const COMMON: &str = "node_type=\"broker\",cluster=\"DefaultCluster\",node_id=\"broker-a\"";

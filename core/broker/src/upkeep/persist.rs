@@ -16,7 +16,7 @@ use skylark_core::wire::reply::Reply;
 use skylark_store::{Store, StoreError, StoreRequest, StoreRequestKind, Table};
 
 use crate::Broker;
-use crate::administration::metrics::counters::CREATE_LATENCIES;
+use crate::state::statistics::CREATE_LATENCIES;
 use crate::state::tables::recent_topics::LARGE_TABLE;
 
 /// Minimum interval between two saves of the edges, in ms.

@@ -13,11 +13,11 @@ use skylark_core::wire::reply::Refusal;
 use skylark_store::{Store, Table};
 
 use crate::Broker;
+#[cfg(feature = "raft")]
+use crate::state::replication::raft::change::Change;
+#[cfg(feature = "raft")]
+use crate::state::replication::raft::pending::Row;
 use crate::state::saved_settings::{configured_text, live_setting};
-#[cfg(feature = "raft")]
-use crate::upkeep::replication::raft::change::Change;
-#[cfg(feature = "raft")]
-use crate::upkeep::replication::raft::pending::Row;
 
 impl<S: Store> Broker<S> {
     /// Returns the stored runtime values by key, including those that an edited configuration overrides.

@@ -1,8 +1,8 @@
 //! Handles `INSPECT_MESSAGE`: the state of one record. The caller follows the record's retries and dead letters.
 
-use crate::messaging::consume::failure::Failure;
-use crate::messaging::deferred::transaction::HALF_TOPIC;
 use crate::state::clients::filter::{SqlFilter, split_tags};
+use crate::state::deferred::transaction::HALF_TOPIC;
+use crate::state::failure::Failure;
 use crate::state::tables::offsets::in_flight::GroupQueue;
 use crate::state::tables::offsets::subscriptions::MAX_QUEUES;
 use crate::{Broker, HandlerResult};

@@ -1,7 +1,7 @@
 //! Reads the store times of waiting messages, and counts the delayed retries from before a restart or a failover.
 
-use super::state::{Cursor, StoreTime};
 use crate::Broker;
+use crate::state::observations::{Cursor, StoreTime};
 use skylark_core::ids::QueueOffset;
 use skylark_core::record::{Record, properties};
 use skylark_store::consume_queue::TopicKey;

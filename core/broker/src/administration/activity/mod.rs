@@ -11,7 +11,6 @@ mod inspect;
 mod loads;
 mod remedies;
 mod report;
-pub mod state;
 
 use skylark_core::ids::ConnId;
 use skylark_core::ordered::OrdSet;

@@ -11,7 +11,7 @@ use skylark_core::wire::request::{Group, QueueRef, Request};
 use skylark_core::wire::types::ReadMode;
 use skylark_store::{Store, Table};
 
-use crate::messaging::consume::failure::Failure;
+use crate::state::failure::Failure;
 use crate::state::tables::deleted::MAX_DELETED;
 use crate::state::tables::offsets::in_flight::GroupQueue;
 use crate::{Broker, HandlerResult};
@@ -113,7 +113,7 @@ impl<S: Store> Broker<S> {
         self.tables.offsets.remove_subscription(group, topic);
         self.clients.readers.remove(group, Some(topic));
         #[cfg(feature = "raft")]
-        self.replicate_row(crate::upkeep::replication::raft::pending::Row::SubscriptionRemoved((
+        self.replicate_row(crate::state::replication::raft::pending::Row::SubscriptionRemoved((
             group.into(),
             topic.into(),
         )));

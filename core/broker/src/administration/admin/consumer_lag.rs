@@ -15,8 +15,8 @@ use skylark_store::consume_queue::OffsetRange;
 use skylark_store::{Store, Table};
 
 use super::store_times::StoreTimes;
-use crate::administration::metrics::counters::rate;
 use crate::state::clients::groups::ConsumerGroup;
+use crate::state::statistics::rate;
 use crate::state::tables::topics::{self, RETRY};
 use crate::{Broker, HandlerResult};
 

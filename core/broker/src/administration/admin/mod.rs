@@ -27,9 +27,9 @@ use skylark_store::consume_queue::{CqUnit, OffsetRange, TopicKey};
 use skylark_store::{Store, Table};
 
 use self::store_times::StoreTimes;
-use super::metrics::counters::{Window, ratio};
-use crate::messaging::deferred::transaction::requests::ResumeCheck;
+use crate::messaging::deferred::transactions::ResumeCheck;
 use crate::state::log::Watermark;
+use crate::state::statistics::{Window, ratio};
 use crate::{Broker, HandlerResult, bad_body, not_supported};
 use reset_offset::ResetTarget;
 

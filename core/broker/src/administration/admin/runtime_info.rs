@@ -13,7 +13,7 @@ use skylark_core::wire::body::drain::DrainState;
 use skylark_core::wire::reply::Reply;
 use skylark_store::Store;
 
-use crate::administration::metrics::counters::{Amount, BrokerCounter, Window};
+use crate::state::statistics::{Amount, BrokerCounter, Window};
 use crate::{Broker, HandlerResult, Status};
 
 impl<S: Store> Broker<S> {

@@ -15,9 +15,9 @@ use skylark_store::Store;
 use skylark_store::consume_queue::OffsetRange;
 
 use super::store_times::StoreTimes;
-use crate::administration::metrics::counters::rate;
 use crate::messaging::produce::moving_keys;
 use crate::messaging::topics::QUEUES;
+use crate::state::statistics::rate;
 use crate::state::tables::topics;
 use crate::upkeep::replication::ha::divergence::RECORD_CORRUPT;
 use crate::{Broker, HandlerResult};

@@ -19,9 +19,9 @@ use skylark_store::{CacheMiss, Store, Table};
 
 use super::reconcile::Step;
 use crate::Broker;
-use crate::state::tables::topics::{DLQ, RETRY};
 #[cfg(feature = "raft")]
-use crate::upkeep::replication::raft::pending::Row as RaftRow;
+use crate::state::replication::raft::pending::Row as RaftRow;
+use crate::state::tables::topics::{DLQ, RETRY};
 
 /// Time after which a deletion keeps a topic whose last messages could not be read, in ms.
 const READ_TIMEOUT_MS: u64 = 10_000;

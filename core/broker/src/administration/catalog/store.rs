@@ -12,10 +12,10 @@ use skylark_core::wire::body::catalog::{Kind, STORES, StoreMark, SyncResponse, T
 use skylark_core::wire::body::losses::{Loss, LossCause};
 use skylark_store::{Store, Table};
 
-use super::StoreState;
-use super::identity::{Baseline, conflict, replica_conflict};
 use crate::Broker;
 use crate::messaging::consume::restart::Restart;
+use crate::state::catalog::StoreState;
+use crate::state::catalog::identity::{Baseline, conflict, replica_conflict};
 
 /// Minimum interval between two marks, in ms.
 const MARK_MS: u64 = 1000;

@@ -13,8 +13,8 @@ use skylark_core::wire::request::{Body, CatalogRequest, Request};
 use skylark_core::wire::response::Response;
 use skylark_store::Store;
 
-use super::SyncLink;
 use crate::Broker;
+use crate::state::catalog::SyncLink;
 
 /// Time after which an unanswered exchange closes the connection, in ms.
 const SYNC_TIMEOUT_MS: u64 = 24_000;

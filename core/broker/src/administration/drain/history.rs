@@ -15,7 +15,7 @@ use skylark_store::Store;
 
 use super::steps::conflict;
 use crate::Broker;
-use crate::messaging::produce::types::PutError;
+use crate::state::put::PutError;
 use crate::state::tables::topics::{MAX_QUEUES, check_name};
 
 impl<S: Store> Broker<S> {

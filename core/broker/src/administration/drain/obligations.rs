@@ -3,7 +3,7 @@
 //! Invariant: the counts include records that are not visible yet, so a message that changes queues is never missed.
 
 use crate::Broker;
-use crate::messaging::consume::source::Source;
+use crate::state::source::Source;
 use crate::state::tables::group_attributes::bound_topic;
 use crate::state::tables::topics::{DLQ, RETRY, Topic};
 use skylark_core::ids::QueueOffset;

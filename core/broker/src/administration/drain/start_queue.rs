@@ -4,7 +4,7 @@
 //! the start from the log, also if the queue never gets a message.
 
 use crate::Broker;
-use crate::messaging::produce::types::PutError;
+use crate::state::put::PutError;
 use crate::state::tables::topics::check_sendable;
 use skylark_core::ids::Call;
 use skylark_core::record::NewRecord;

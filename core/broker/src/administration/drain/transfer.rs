@@ -21,11 +21,11 @@ use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_store::light::lanes::{LaneId, LaneKind};
 use skylark_store::{CacheMiss, Store};
 
-use crate::administration::metrics::counters::MessageKind;
 use crate::machine::{PendingAck, not_master};
-use crate::messaging::deferred::transaction::HALF_TOPIC;
-use crate::messaging::produce::types::{Destination, PutError, illegal, unavailable};
+use crate::state::deferred::transaction::HALF_TOPIC;
 use crate::state::log::{Watermark, WatermarkSet};
+use crate::state::put::{Destination, PutError, illegal, unavailable};
+use crate::state::statistics::MessageKind;
 use crate::state::tables::topics::{DLQ, RETRY, Topic, check_name, check_sendable};
 use crate::{Broker, HandlerResult, bad_body};
 

@@ -10,10 +10,7 @@
 //! - Neither an offset reset nor a replica's catch-up counts as traffic.
 //! - The history causes no output and no deadline.
 
-pub mod events;
-pub mod progress;
 mod report;
-pub mod samples;
 
 use skylark_core::output::ServerEvent;
 use skylark_core::prelude::*;
@@ -23,9 +20,9 @@ use skylark_store::Store;
 use skylark_store::consume_queue::TopicKey;
 
 use crate::Broker;
+use crate::state::history::events::EventKind;
+use crate::state::history::{Sample, TopList};
 use crate::state::tables::topics::RETRY;
-use events::EventKind;
-use samples::{Sample, TopList};
 
 impl<S: Store> Broker<S> {
     /// Sets the current time, and samples the intervals that have ended. Every input starts with this call.

@@ -1,7 +1,7 @@
 //! Encodes the response to `GET_BROKER_HISTORY`: the samples and events, and the current topics, bridges and replicas.
 
-use super::samples::{INTERVAL_MS, Sample};
 use crate::Broker;
+use crate::state::history::{INTERVAL_MS, Sample};
 use crate::upkeep::replication::status::{ReplicaStatus, ReplicationStatus};
 use skylark_core::config::Role;
 use skylark_core::prelude::*;

@@ -18,7 +18,7 @@ use skylark_core::wire::reply::Reply;
 use skylark_store::consume_queue::TopicKey;
 use skylark_store::{Store, Table};
 
-use crate::administration::history::events::EventKind;
+use crate::state::history::events::EventKind;
 use crate::state::tables::topics::RETRY;
 use crate::{Broker, HandlerResult};
 

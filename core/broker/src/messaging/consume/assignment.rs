@@ -4,10 +4,10 @@
 //! A topic's queues are spread over several brokers, so the broker first requests the route from a NameServer. Pop
 //! consumers can share queues. By default, every pop consumer reads every queue.
 
+#[cfg(feature = "raft")]
+use crate::state::replication::raft::pending::Row;
 use crate::state::tables::subscription_groups::check_group_name;
 use crate::state::tables::topics::{READ, RETRY, check_name};
-#[cfg(feature = "raft")]
-use crate::upkeep::replication::raft::pending::Row;
 use crate::{Broker, HandlerResult, bad_body};
 use skylark_core::allocate::average;
 use skylark_core::ids::Call;

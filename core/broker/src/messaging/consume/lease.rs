@@ -5,8 +5,8 @@
 
 use alloc::sync::Arc;
 
-use super::failure::{Failure, Lease, Terms};
 use crate::Broker;
+use crate::state::failure::{Failure, Lease, Terms};
 use crate::state::tables::offsets::in_flight::GroupQueue;
 use skylark_core::ids::ConnId;
 use skylark_core::prelude::*;

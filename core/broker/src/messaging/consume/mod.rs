@@ -4,7 +4,6 @@ pub mod assignment;
 pub mod batch;
 #[cfg(feature = "grpc")]
 pub mod delivery;
-pub mod failure;
 pub mod lease;
 pub mod light;
 pub mod offsets;
@@ -20,4 +19,3 @@ pub mod revive;
 pub mod scan;
 pub mod send_back;
 pub mod sharing;
-pub mod source;

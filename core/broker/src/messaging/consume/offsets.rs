@@ -1,9 +1,9 @@
 //! Offset requests: a queue's minimum and maximum offset, offset lookup by time, and committed consumer offsets.
 
 use super::restart::PositionCheck;
-use super::source::Source;
 use crate::commit::IfUnsaved;
 use crate::machine::not_master;
+use crate::state::source::Source;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::Call;
 use skylark_core::ordered::OrdMap;

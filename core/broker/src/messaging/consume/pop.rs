@@ -16,7 +16,6 @@ use alloc::sync::Arc;
 use core::ops::Range;
 
 use super::batch::{PopResponse, pop_reply};
-use super::failure::Terms;
 use super::lease;
 use super::scan::{PullBatch, ScanLimits};
 use super::sharing::Share;
@@ -24,6 +23,7 @@ use crate::commit::IfUnsaved;
 use crate::machine::not_master;
 use crate::state::clients::filter::Filter;
 use crate::state::clients::quotas::QuotaKey;
+use crate::state::failure::Terms;
 use crate::state::parked::loads::LoadWaiter;
 use crate::state::parked::pops::{HeldPop, PopKind, PopStart, Protocol};
 use crate::state::tables::offsets::in_flight::GroupQueue;
@@ -399,7 +399,7 @@ impl<S: Store> Broker<S> {
         let mut failure = match &pop.protocol {
             Protocol::Remoting => self.expiry_on(pop.call.conn, &pop.group),
             #[cfg(feature = "grpc")]
-            Protocol::Grpc(receiver) => super::failure::Failure::expired(&receiver.client),
+            Protocol::Grpc(receiver) => crate::state::failure::Failure::expired(&receiver.client),
         };
         failure.terms = terms;
         let failure = Arc::new(failure);

@@ -1,10 +1,10 @@
 //! Validates and dispatches the requests of pop consumers. `consume::pop` runs the pops.
 
 use super::batch::{ORDERLY_REVIVE_QUEUE, pop_reply};
-use super::failure::Terms;
 use super::lease;
 use super::receipt::{Change, Receipt, Source};
 use crate::state::clients::filter::{Filter, FilterText};
+use crate::state::failure::Terms;
 use crate::state::parked::pops::{HeldPop, PopKind, PopStart, Protocol};
 use crate::state::tables::subscription_groups::check_group_name;
 use crate::state::tables::topics::READ;

@@ -9,15 +9,15 @@
 
 use super::restart::PositionCheck;
 use super::scan::{PullBatch, ScanLimits};
-use super::source::Source;
-use crate::messaging::produce::types::unavailable;
 use crate::state::clients::filter::{Filter, FilterText};
 use crate::state::clients::groups::ConsumerGroup;
 use crate::state::clients::quotas::QuotaKey;
 use crate::state::parked::pulls::{FILTERED_HOLD_MS, HeldPull};
+use crate::state::put::unavailable;
+use crate::state::replication::master_link::MasterLink;
+use crate::state::source::Source;
 use crate::state::tables::subscription_groups::check_group_name;
 use crate::state::tables::topics::{READ, RETRY};
-use crate::upkeep::replication::ha::master_link::MasterLink;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::{Call, ConnId, LogPos};
 use skylark_core::planted::{Bug, planted};

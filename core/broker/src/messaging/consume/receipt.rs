@@ -2,9 +2,9 @@
 
 use alloc::sync::Arc;
 
-use super::failure::Failure;
 use crate::Broker;
 use crate::messaging::lite::GroupTopic;
+use crate::state::failure::Failure;
 use crate::state::tables::offsets::in_flight::GroupQueue;
 use skylark_core::prelude::*;
 use skylark_core::record::failure::Cause;

@@ -14,8 +14,8 @@
 use core::ops::Range;
 
 use super::offsets::Probes;
-use super::source::Source;
 use crate::Broker;
+use crate::state::source::Source;
 use skylark_core::ids::LogPos;
 use skylark_core::ordered::OrdSet;
 use skylark_core::prelude::*;

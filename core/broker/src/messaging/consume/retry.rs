@@ -8,10 +8,10 @@
 
 use alloc::borrow::Cow;
 
-use super::failure::Failure;
 use crate::Broker;
-use crate::messaging::deferred::DeliveryPlan;
-use crate::messaging::produce::types::PutError;
+use crate::state::deferred::DeliveryPlan;
+use crate::state::failure::Failure;
+use crate::state::put::PutError;
 use crate::state::tables::offsets::in_flight::InFlightMessage;
 use crate::state::tables::topics::{DLQ, RETRY};
 use skylark_core::ids::ConnId;

@@ -27,8 +27,8 @@ use skylark_store::consume_queue::{CqUnit, TopicKey};
 use super::retry::{Original, dead_letter_plan};
 use super::sharing::{RECHECK_MS, Unclaimed};
 use crate::Broker;
-use crate::messaging::deferred::DeliveryPlan;
 use crate::messaging::deferred::deliver::{Blocked, DELIVERY_COST, DeliveryBudget};
+use crate::state::deferred::DeliveryPlan;
 use crate::state::tables::offsets::in_flight::{Expired, GroupQueue, InFlightMessage};
 use crate::state::tables::topics::RETRY;
 

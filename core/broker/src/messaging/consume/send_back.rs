@@ -7,10 +7,10 @@
 //!   property.
 //! - A send-back cannot expose messages in broker-only topics.
 
-use super::failure::Failure;
 use super::retry::{Added, Original};
 use crate::Broker;
-use crate::messaging::produce::types::{Destination, PutError};
+use crate::state::failure::Failure;
+use crate::state::put::{Destination, PutError};
 use crate::state::tables::group_attributes::bound_topic;
 use crate::state::tables::topics::{DLQ, RETRY, WRITE};
 use skylark_core::auth::Actions;

@@ -24,13 +24,13 @@ use skylark_store::consume_queue::MAX_QUEUES;
 use skylark_store::corruption::CorruptRange;
 use skylark_store::{ReadResult, Store, is_valid_topic};
 
-use super::delay_levels::DelayProgress;
-use super::transaction::HALF_TOPIC;
-use super::{DeliveryPlan, RETRY_MS};
 use crate::Broker;
-use crate::administration::metrics::counters::{MessageKind, TopicEvent};
-use crate::messaging::produce::types::{Destination, PutError};
+use crate::state::deferred::delay_levels::DelayProgress;
+use crate::state::deferred::transaction::HALF_TOPIC;
+use crate::state::deferred::{DeliveryPlan, RETRY_MS};
 use crate::state::log::AppendResult;
+use crate::state::put::{Destination, PutError};
+use crate::state::statistics::{MessageKind, TopicEvent};
 use crate::state::tables::topics::DLQ;
 
 /// Limits on one iteration of the loop that delivers deferred messages, as (work, bytes). They bound how long the loop

@@ -16,7 +16,7 @@ use skylark_core::wire::request::SendMessage;
 use skylark_store::Store;
 
 use crate::Broker;
-use crate::messaging::produce::types::{Destination, Diversion, illegal};
+use crate::state::put::{Destination, Diversion, illegal};
 
 /// Properties that only the broker may set, such as the original topic and queue of a deferred message.
 pub(crate) const BROKER_PROPERTIES: [&str; 13] = [

@@ -2,9 +2,9 @@
 
 use super::renewal::Marker;
 use crate::Broker;
-use crate::administration::metrics::counters::MessageKind;
-use crate::messaging::produce::types::{Destination, PutError, illegal};
 use crate::state::log::AppendResult;
+use crate::state::put::{Destination, PutError, illegal};
+use crate::state::statistics::MessageKind;
 use skylark_core::ids::{Call, ConnId, QueueOffset};
 use skylark_core::planted::{Bug, planted};
 use skylark_core::prelude::*;

@@ -3,8 +3,8 @@
 
 use super::read::{MAX_LOADS, too_many_loads};
 use super::writers::{PendingOpen, Writer};
-use crate::messaging::produce::types::PutError;
 use crate::state::log::{AppendResult, Watermark};
+use crate::state::put::PutError;
 use crate::{Broker, HandlerResult};
 use skylark_core::auth::Principal;
 use skylark_core::ids::{Call, ConnId};

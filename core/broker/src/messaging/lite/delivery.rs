@@ -8,7 +8,7 @@ use super::members::{MemberKey, Owner};
 use super::receive::LiteRequest;
 use super::subscribe::check_client_id;
 use crate::messaging::consume::delivery::ReceiveOptions;
-use crate::messaging::consume::failure::Failure;
+use crate::state::failure::Failure;
 use crate::state::parked::pops::Protocol;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::{Call, ConnId};

@@ -10,7 +10,7 @@ use alloc::sync::Arc;
 
 use super::collections::Index;
 use super::members::MemberId;
-use crate::messaging::consume::failure::Failure;
+use crate::state::failure::Failure;
 use crate::state::tables::offsets::light::Name;
 use skylark_core::ids::{ConnId, QueueOffset};
 use skylark_core::ordered::{OrdMap, OrdSet};

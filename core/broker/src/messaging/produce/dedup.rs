@@ -8,10 +8,10 @@
 use sha1::{Digest as _, Sha1};
 use twox_hash::XxHash64;
 
-use super::types::PutError;
 use crate::Broker;
-use crate::messaging::deferred::transaction::HALF_TOPIC;
+use crate::state::deferred::transaction::HALF_TOPIC;
 use crate::state::log::{AppendResult, Watermark};
+use crate::state::put::PutError;
 use crate::state::tables::topics::RETRY;
 use skylark_core::ids::{Call, ConnId, LogPos};
 use skylark_core::output::Output;

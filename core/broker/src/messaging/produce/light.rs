@@ -25,10 +25,10 @@ use skylark_core::wire::names::BROKER_ONLY;
 use skylark_core::wire::reply::Refusal;
 use skylark_store::Store;
 
-use super::types::{Destination, PutError, illegal};
 use crate::Broker;
-use crate::administration::metrics::counters::MessageKind;
 use crate::state::log::AppendResult;
+use crate::state::put::{Destination, PutError, illegal};
+use crate::state::statistics::MessageKind;
 use crate::state::tables::drain_state::lite_moving;
 use crate::state::tables::topics::{DLQ, RETRY};
 

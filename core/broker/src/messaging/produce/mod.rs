@@ -8,4 +8,3 @@ pub mod recall;
 pub mod request_reply;
 pub mod send;
 mod transfer;
-pub mod types;

@@ -5,7 +5,7 @@
 //! which `deferred::timer` processes.
 
 use super::dedup::recall_fingerprint;
-use super::types::PutError;
+use crate::state::put::PutError;
 use crate::{Broker, not_supported};
 use skylark_core::ids::Call;
 use skylark_core::machine::Admission;

@@ -4,8 +4,8 @@
 //! reply topic, without waiting for the write to complete.
 
 use super::light::without_light;
-use super::types::PutError;
 use crate::Broker;
+use crate::state::put::PutError;
 use skylark_core::ids::Call;
 use skylark_core::machine::Admission;
 use skylark_core::prelude::*;

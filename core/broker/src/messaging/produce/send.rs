@@ -34,12 +34,12 @@ use skylark_store::light::lanes::EntryProperties;
 use super::dedup::first_outcome;
 use super::light::{BatchMessage, without_offsets};
 use super::priority::priority_queue;
-use super::types::{Destination, Diversion, PutError, PutResult, TargetTopic, illegal};
-use crate::administration::metrics::counters::{Amount, MessageKind, TopicEvent};
 use crate::machine::PendingAck;
 use crate::messaging::deferred::divert::BROKER_PROPERTIES;
-use crate::messaging::deferred::transaction::HALF_TOPIC;
+use crate::state::deferred::transaction::HALF_TOPIC;
 use crate::state::log::{AppendItem, AppendResult, Watermark, WatermarkSet};
+use crate::state::put::{Destination, Diversion, PutError, PutResult, TargetTopic, illegal};
+use crate::state::statistics::{Amount, MessageKind, TopicEvent};
 use crate::state::tables::topics::{self, DLQ, READ, RETRY, SendRules, WRITE, plain_config};
 use crate::{Broker, HandlerResult};
 

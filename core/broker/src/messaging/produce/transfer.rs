@@ -18,9 +18,9 @@ use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::request::{Admin, Body, Request, SendMessage};
 use skylark_store::Store;
 
-use super::types::{Destination, TargetTopic, illegal, unavailable};
 use crate::Broker;
 use crate::limits::admission::RECORD_OVERHEAD;
+use crate::state::put::{Destination, TargetTopic, illegal, unavailable};
 use crate::state::tables::topics::{READ, plain_config};
 
 /// The time by which [`ARRIVED_AT`] is set ahead, in ms, so that a transfer rarely changes the topic table.

@@ -8,11 +8,11 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;
 use skylark_store::{QueueToTrim, Store, Table};
 
-use crate::administration::history::events::EventKind;
+use crate::state::history::events::EventKind;
+#[cfg(feature = "raft")]
+use crate::state::replication::raft::pending::Row;
 use crate::state::tables::Tables;
 use crate::state::tables::deleted::MAX_DELETED;
-#[cfg(feature = "raft")]
-use crate::upkeep::replication::raft::pending::Row;
 use crate::{Broker, HandlerResult};
 
 impl<S: Store> Broker<S> {

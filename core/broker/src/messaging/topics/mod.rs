@@ -19,8 +19,8 @@ use skylark_store::Store;
 use skylark_store::consume_queue::TopicKey;
 
 use crate::Broker;
-use crate::messaging::consume::source::Source;
 use crate::state::parked::pulls::HeldPull;
+use crate::state::source::Source;
 use crate::state::tables::topics;
 use crate::state::tables::topics::{MAX_GROUP_TOPIC, READ, REPLY_TOPIC, WRITE, plain_config};
 

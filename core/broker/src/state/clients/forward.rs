@@ -10,7 +10,7 @@ use skylark_core::wire::request::Request;
 use skylark_store::Store;
 
 use super::forwarded::{ForwardedRequest, MAX_FORWARDED, PendingResponse};
-use crate::commit::registration::NamesrvLink;
+use crate::state::namesrv_links::NamesrvLink;
 use crate::{Broker, HandlerResult};
 
 /// Timeout for a request that is forwarded to a single client.

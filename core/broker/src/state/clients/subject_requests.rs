@@ -15,8 +15,8 @@ use skylark_store::Store;
 
 use crate::Broker;
 use crate::machine::subjects::{is_half, revoked};
-use crate::messaging::consume::source::Source;
 use crate::state::parked::pulls::HeldPull;
+use crate::state::source::Source;
 
 /// Ratio of a subject's read quota to its send quota. One sender then cannot keep a user's tabs behind.
 const READ_FACTOR: u64 = 8;

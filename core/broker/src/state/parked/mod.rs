@@ -11,7 +11,7 @@ use pops::HeldPop;
 use pulls::HeldPull;
 use reads::ParkedReads;
 
-use crate::messaging::consume::source::Source;
+use crate::state::source::Source;
 use skylark_core::ordered::OrdSet;
 use skylark_core::prelude::*;
 use skylark_store::CacheMiss;

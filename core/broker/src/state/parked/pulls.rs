@@ -1,8 +1,8 @@
 //! Long polling for pulls: suspends a pull at the end of its queue until a message arrives.
 
 use super::reads::{ParkedReads, Read};
-use crate::messaging::consume::source::Source;
 use crate::state::clients::filter::Filter;
+use crate::state::source::Source;
 use skylark_core::ids::Call;
 use skylark_core::prelude::*;
 use skylark_core::time::Instant;

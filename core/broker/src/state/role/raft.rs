@@ -4,7 +4,7 @@ use skylark_core::ids::{ConnId, LogPos};
 use skylark_store::Store;
 
 use crate::Broker;
-use crate::upkeep::replication::raft::node::{LOST_COMMITS, NodeState, RaftNode};
+use crate::state::replication::raft::node::{LOST_COMMITS, NodeState, RaftNode};
 
 /// A follower that is this far behind would stall the group's sends if the quorum came to depend on it.
 const MAX_LAG_BYTES: u64 = 16 << 20;

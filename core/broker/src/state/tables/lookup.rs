@@ -14,7 +14,7 @@ use skylark_store::consume_queue::TopicKey;
 use super::group_attributes::bound_topic;
 use super::topics::{READ, REPLY_TOPIC, RETRY, Topic, WRITE, is_system, plain_config};
 use crate::Broker;
-use crate::messaging::produce::types::TargetTopic;
+use crate::state::put::TargetTopic;
 
 impl<S: Store> Broker<S> {
     /// Returns whether this broker can follow a catalog. With authentication, that requires the inner credentials,

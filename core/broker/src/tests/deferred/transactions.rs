@@ -1,7 +1,7 @@
 //! Tests for transactions (DEL-5), request-reply, and the recall and counting of timer messages.
 
 use super::*;
-use crate::messaging::deferred::transaction::Transactions;
+use crate::state::deferred::transaction::Transactions;
 use crate::tests::metrics::{assert_lines, scrape};
 use skylark_core::record::sys_flag::{TRANSACTION_COMMIT as COMMIT, TRANSACTION_ROLLBACK as ROLLBACK};
 use skylark_core::wire::body::OffsetTable;
@@ -345,8 +345,7 @@ fn apache_op_records_are_replayed() {
     // An op record marks half messages as committed or rolled back. Apache RocketMQ lists several offsets in one such
     // record, so write one in that format. After a restart, the broker must check only the unlisted transactions.
     let text = properties::encode([("TAGS", "d")]);
-    let destination =
-        crate::messaging::produce::types::Destination { topic: node.broker.internal_target(OP, 1), queue_id: 0 };
+    let destination = crate::state::put::Destination { topic: node.broker.internal_target(OP, 1), queue_id: 0 };
     let (born_at, host) = (Unix(T0), node.config.host);
     let record = skylark_core::record::NewRecord {
         topic: OP,
@@ -370,7 +369,7 @@ fn apache_op_records_are_replayed() {
             .append(
                 &mut [(record, 0, &skylark_core::record::properties::SystemProperties::parse(&text))],
                 &destination,
-                crate::administration::metrics::counters::MessageKind::Normal
+                crate::state::statistics::MessageKind::Normal
             )
             .is_ok()
     );

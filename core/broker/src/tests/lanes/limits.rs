@@ -3,7 +3,7 @@
 use alloc::sync::Arc;
 
 use super::*;
-use crate::administration::metrics::prometheus::Metrics;
+use crate::administration::metrics::Metrics;
 use skylark_core::auth::Subject;
 
 /// Creates a broker without ACLs whose connections 1 to 4 belong to two users, a subject and the operator.

@@ -13,8 +13,8 @@ mod metrics;
 
 use contacts::{Contact, Contacts, SILENCE_MS, health_of};
 
-use crate::administration::history::events::EventKind;
 use crate::machine::not_master;
+use crate::state::history::events::EventKind;
 use crate::{Broker, HandlerResult};
 use skylark_core::auth::Principal;
 use skylark_core::ids::{Call, ConnId};
@@ -202,7 +202,7 @@ impl<S: Store> Broker<S> {
         }
         #[cfg(feature = "raft")]
         for id in unsaved {
-            self.replicate_row(super::replication::raft::pending::Row::Edge(id));
+            self.replicate_row(crate::state::replication::raft::pending::Row::Edge(id));
         }
     }
 }

@@ -1,56 +1,11 @@
-//! Log replication between brokers: master-slave replication (`ha`), Raft (`raft`), and the repair of corrupt records
-//! from a replica (`repair`). Kept records have their own copy (`mirror`), verification (`scrub`) and repair (`part_repair`).
+//! Log replication between brokers: master-slave replication (`ha`), Raft (`raft`), the repair of corrupt records from a
+//! replica (`repair`), and the transfer of kept records (`parts`). Their state is in `state::replication`.
 
-mod download;
 pub mod ha;
-pub mod mirror;
-pub mod part_repair;
 mod parts;
 #[cfg(feature = "raft")]
 pub mod raft;
 #[cfg(not(feature = "raft"))]
 pub mod raft_disabled;
 pub mod repair;
-pub mod scrub;
 pub mod status;
-
-use ha::master_link::MasterLink;
-use ha::slaves::Slaves;
-#[cfg(feature = "raft")]
-use raft::node::RaftNode;
-
-use crate::state::tables::Tables;
-
-/// A broker's replication state.
-#[derive(Debug)]
-pub struct Replication {
-    /// The slaves that replicate from this broker.
-    pub slaves: Slaves,
-    pub semi_sync: crate::commit::semi_sync::SemiSync,
-    /// The link to the master, if this broker is a slave.
-    pub master: Option<MasterLink>,
-    pub mirror: mirror::Mirror,
-    pub part_repair: part_repair::PartRepair,
-    pub scrub: scrub::Scrub,
-    /// The Raft node, if Raft is enabled.
-    #[cfg(feature = "raft")]
-    pub raft: Option<RaftNode>,
-}
-
-#[cfg_attr(not(feature = "raft"), expect(clippy::unused_self, reason = "only a Raft leader has such tables"))]
-impl Replication {
-    /// Returns the committed tables if they can differ from the broker's, which is the case on a Raft leader.
-    pub fn committed_tables(&self) -> Option<&Tables> {
-        #[cfg(feature = "raft")]
-        return Some(&self.raft.as_ref()?.serving.as_ref()?.committed);
-        #[cfg(not(feature = "raft"))]
-        None
-    }
-
-    pub fn committed_tables_mut(&mut self) -> Option<&mut Tables> {
-        #[cfg(feature = "raft")]
-        return Some(&mut self.raft.as_mut()?.serving.as_mut()?.committed);
-        #[cfg(not(feature = "raft"))]
-        None
-    }
-}

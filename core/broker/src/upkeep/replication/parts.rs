@@ -10,9 +10,9 @@ use skylark_store::kept::transfer::{MAX_CHUNK, Transfer};
 use skylark_store::kept::{KeptLoad, PartId, Purpose};
 use skylark_store::{CacheMiss, Store};
 
-use super::ha::master_link::FetchState;
-use super::part_repair::Replica;
 use crate::state::log::PlannedDeletion;
+use crate::state::replication::master_link::FetchState;
+use crate::state::replication::part_repair::Replica;
 use crate::{Broker, HandlerResult};
 
 impl<S: Store> Broker<S> {

@@ -14,11 +14,11 @@ use skylark_store::Store;
 #[cfg(feature = "raft")]
 use skylark_store::corruption::CorruptRange;
 
-#[cfg(feature = "raft")]
-use super::raft::node::RepairRequest;
 use crate::state::parked::loads::{LoadWaiter, RecordRange};
 #[cfg(feature = "raft")]
 use crate::state::raft_frame::RaftPayload;
+#[cfg(feature = "raft")]
+use crate::state::replication::raft::node::RepairRequest;
 use crate::{Broker, HandlerResult};
 
 /// Timeout for a repair request to a Raft peer, in ms.

@@ -16,11 +16,11 @@ use skylark_store::{Store, Table};
 use super::scan::{Budget, Pause};
 use super::{Run, Stage, Tally};
 use crate::Broker;
-use crate::administration::history::events::EventKind;
 use crate::limits::bridges::BridgeSend;
 use crate::limits::losses::list::MAX_LOSSES;
 use crate::limits::state::Claim;
-use crate::messaging::consume::source::Source;
+use crate::state::history::events::EventKind;
+use crate::state::source::Source;
 
 /// Length at which the text of a loss lists no further queues, in bytes.
 const MAX_RANGES_LEN: usize = 200;

@@ -1,8 +1,8 @@
 //! Gives a drain retention's view of pending messages, and carries deferred messages to the drain topic.
 
 use crate::Broker;
-use crate::messaging::consume::source::Source;
-use crate::messaging::produce::types::PutError;
+use crate::state::put::PutError;
+use crate::state::source::Source;
 use skylark_core::ids::QueueOffset;
 use skylark_core::record::properties::{self, TIMER_DEL_UNIQKEY};
 use skylark_core::record::{Record, SCHEDULE_TOPIC, TIMER_TOPIC};

@@ -6,7 +6,7 @@ use super::Run;
 use super::merge::Merge;
 use super::scan::{Budget, Pause};
 use crate::Broker;
-use crate::messaging::consume::source::Source;
+use crate::state::source::Source;
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::prelude::*;
 use skylark_core::record::Record;

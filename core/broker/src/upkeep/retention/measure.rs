@@ -13,11 +13,11 @@ use super::Run;
 use super::owed::{OwedMessage, claim_of};
 use super::shares::NOTHING;
 use crate::Broker;
-use crate::administration::history::events::EventKind;
 use crate::limits::backlogs::FREE_SPACE_FACTOR;
 use crate::limits::state::{Claim, TopicBacklog};
-use crate::messaging::consume::source::Source;
+use crate::state::history::events::EventKind;
 use crate::state::log::PlannedDeletion;
+use crate::state::source::Source;
 use crate::state::tables::topics::{DLQ, RETRY, Topic};
 
 /// Interval between measurements while no backlog is listed, in ms.

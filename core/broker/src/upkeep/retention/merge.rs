@@ -10,8 +10,8 @@ use skylark_store::{ReadResult, Store};
 
 use super::scan::{Budget, Pause};
 use crate::Broker;
-use crate::messaging::consume::source::Source;
 use crate::state::log::READ_AHEAD_RECORDS;
+use crate::state::source::Source;
 
 #[derive(Debug, Default)]
 pub(super) struct Merge {

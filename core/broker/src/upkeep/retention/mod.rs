@@ -49,8 +49,8 @@ use skylark_store::CacheMiss;
 use skylark_store::consume_queue::TopicKey;
 
 use crate::limits::state::{Backlogs, Blocker, Claim, HoldCounts, Obstacle, Resolved};
-use crate::messaging::consume::source::Source;
 use crate::state::log::PlannedDeletion;
+use crate::state::source::Source;
 
 /// The first message of a queue that a group has not committed.
 #[derive(Clone, Debug)]

@@ -19,7 +19,7 @@ use super::scan::{Budget, Pause};
 use super::shares::{NOTHING, Share};
 use crate::Broker;
 use crate::limits::state::Claim;
-use crate::messaging::consume::source::Source;
+use crate::state::source::Source;
 
 /// The number of records after the due segments that the search among lite topics reads, only to measure a backlog.
 const LATER_LITE_RECORDS: usize = 64;

@@ -19,15 +19,15 @@ use super::Run;
 use super::scan::{Budget, Pause};
 use crate::Broker;
 use crate::limits::state::Claim;
-use crate::messaging::deferred::DeliveryPlan;
+use crate::state::deferred::DeliveryPlan;
 #[cfg(feature = "raft")]
-use crate::messaging::deferred::progress::TimerMark;
-use crate::messaging::deferred::transaction::{self, HALF_TOPIC};
-use crate::messaging::produce::types::PutError;
+use crate::state::deferred::progress::TimerMark;
+use crate::state::deferred::transaction::{self, HALF_TOPIC};
+use crate::state::put::PutError;
 #[cfg(feature = "raft")]
-use crate::upkeep::replication::raft::change::Change;
+use crate::state::replication::raft::change::Change;
 #[cfg(feature = "raft")]
-use crate::upkeep::replication::raft::pending::Row;
+use crate::state::replication::raft::pending::Row;
 
 /// Time for which a run waits for one message to be delivered or carried, and the interval of its attempts, in ms.
 const WAIT_MS: (u64, u64) = (3000, 10);

@@ -23,8 +23,8 @@ use super::scan::{Budget, Pause};
 use super::shares::{NOTHING, Previous, Share};
 use super::space::{History, Space};
 use crate::Broker;
-use crate::messaging::consume::source::Source;
 use crate::messaging::topics::retention::Retentions;
+use crate::state::source::Source;
 
 impl Run {
     /// Returns the share that keeps the most of a topic or of a held lite topic.

@@ -9,7 +9,7 @@ use skylark_store::Store;
 
 use super::scan::{Budget, Pause};
 use crate::Broker;
-use crate::messaging::consume::source::Source;
+use crate::state::source::Source;
 
 impl<S: Store> Broker<S> {
     /// Runs one step of the reading. Returns `Ok` at the end of the resend log.

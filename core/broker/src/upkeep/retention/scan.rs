@@ -21,9 +21,9 @@ use super::{Head, Run, Stage};
 use crate::Broker;
 use crate::limits::admission::QUOTA_RESERVED_BYTES;
 use crate::limits::state::{Blocker, Claim, Obstacle};
-use crate::messaging::consume::source::Source;
-use crate::messaging::deferred::HOLDING_TOPICS;
+use crate::state::deferred::HOLDING_TOPICS;
 use crate::state::log::PlannedDeletion;
+use crate::state::source::Source;
 use crate::state::tables::offsets::light::Backlog;
 
 /// The time after a page opens a full store in which no unread message yields, so that the page can read it, in ms.

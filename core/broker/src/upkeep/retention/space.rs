@@ -23,7 +23,7 @@ use skylark_core::wire::names::RESEND_LOG;
 use skylark_store::kept::Kept;
 
 use super::shares::{Class, NOTHING, Share, level};
-use crate::messaging::deferred::HOLDING_TOPICS;
+use crate::state::deferred::HOLDING_TOPICS;
 use crate::state::log::PlannedDeletion;
 use crate::state::tables::topics::DLQ;
 

@@ -3,10 +3,10 @@
 use alloc::sync::Arc;
 
 use crate::machine::not_master;
-use crate::messaging::consume::failure::Failure;
 use crate::messaging::consume::receipt::{Receipt, Source};
 use crate::messaging::consume::scan::ScanLimits;
 use crate::state::clients::filter::Filter;
+use crate::state::failure::Failure;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::Call;
 use skylark_core::prelude::*;

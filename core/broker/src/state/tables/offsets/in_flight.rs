@@ -21,7 +21,7 @@ use core::ops::Range;
 use super::offset_set::OffsetSet;
 use super::unclaimed::{OVERFLOW, is_overflow};
 use super::{ConsumerOffsets, touch};
-use crate::messaging::consume::failure::{Failure, Terms};
+use crate::state::failure::{Failure, Terms};
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now, Unix};

@@ -20,9 +20,9 @@
 //! always looks like a valid continuation.
 
 use super::fetch_log::STREAM_REFUSED;
-use super::master_link::{EMPTY_LOG_REPORT, FetchState, WRITE_POLL_MS};
 use super::sync_tables::log_range;
 use crate::Broker;
+use crate::state::replication::master_link::{EMPTY_LOG_REPORT, FetchState, WRITE_POLL_MS};
 use skylark_core::ids::LogPos;
 use skylark_core::output::{Output, Resync};
 use skylark_core::planted::{Bug, planted};
@@ -194,7 +194,7 @@ impl<S: Store> Broker<S> {
             let mirror = &mut self.replication.mirror;
             if mirror.start < at && self.log.released() <= at {
                 (master.awaits_parts, mirror.is_stale) = (true, true);
-                return self.pause_fetch(now, super::master_link::RETRY_MS);
+                return self.pause_fetch(now, crate::state::replication::master_link::RETRY_MS);
             }
         }
         self.out.push_back(Output::Reopen(resync));

@@ -6,13 +6,13 @@
 //! Related modules: `master_link` holds the connection state, `divergence` compares the logs, and `sync_tables` applies
 //! the master's metadata, such as topics and consumer offsets.
 
-use super::master_link::{
+use super::sync_tables::log_range;
+use crate::state::deferred::progress::DeliveryProgress;
+use crate::state::log::{AppendError, ReplicaAppendError};
+use crate::state::replication::master_link::{
     ERROR_BACKOFF_MS, FetchState, LOG_LINK, LogStream, MASTER_LINK, MasterLink, MasterQuery, PendingQuery,
     REQUEST_TIMEOUT_MS, RETRY_MS, SYNCED_TABLES, WRITE_POLL_MS,
 };
-use super::sync_tables::log_range;
-use crate::messaging::deferred::progress::DeliveryProgress;
-use crate::state::log::{AppendError, ReplicaAppendError};
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::{Call, ConnId, LinkId, LogPos, RequestId};
 use skylark_core::machine::{Admission, LinkState};

@@ -13,10 +13,10 @@ use skylark_core::wire::body::broker_stats::{HaStatus, SlaveStatus};
 use skylark_core::wire::ha::encode_log_data;
 use skylark_store::{CacheMiss, ReadResult, Store};
 
-use super::slaves::Slave;
 use crate::Broker;
-use crate::administration::history::events::EventKind;
+use crate::state::history::events::EventKind;
 use crate::state::log::Watermark;
+use crate::state::replication::slaves::Slave;
 
 impl<S: Store> Broker<S> {
     /// Handles a slave's offset report. The first report on a connection sets the position at which replication starts.

@@ -10,9 +10,9 @@
 
 use core::ops::Range;
 
-use super::master_link::SYNC_INTERVAL_MS;
 use crate::Broker;
-use crate::messaging::deferred::progress::DeliveryProgress;
+use crate::state::deferred::progress::DeliveryProgress;
+use crate::state::replication::master_link::SYNC_INTERVAL_MS;
 use crate::state::tables::edges::Edges;
 use crate::state::tables::request_modes::RequestModes;
 use crate::state::tables::subscription_groups::SubscriptionGroups;

@@ -3,9 +3,9 @@
 //! The tables on disk contain only committed changes, and cover at least the store's checkpoint (see `tables::persist`).
 //! A restarted node applies the entries after its checkpoint again.
 
-use super::change::Change;
 use crate::Broker;
-use crate::administration::history::events::EventKind;
+use crate::state::history::events::EventKind;
+use crate::state::replication::raft::change::Change;
 use crate::state::tables::Tables;
 use skylark_core::auth::AccessControl;
 use skylark_core::output::{Output, ServerEvent};

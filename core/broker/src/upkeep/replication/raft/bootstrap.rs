@@ -14,11 +14,11 @@ use alloc::collections::VecDeque;
 use raft::eraftpb::{Message, MessageType};
 
 use super::context::RaftContext;
-use super::node::{CatchUp, NodeState};
-use super::storage::{EntryMeta, RaftStorage};
-use super::table_sync::TableSync;
 use crate::state::log::{AppendError, Watermark};
 use crate::state::raft_frame::{NodeStatus, RaftPayload};
+use crate::state::replication::raft::node::{CatchUp, NodeState};
+use crate::state::replication::raft::storage::{EntryMeta, RaftStorage};
+use crate::state::replication::raft::table_sync::TableSync;
 use skylark_core::config::raft::member_name;
 use skylark_core::ids::LogPos;
 use skylark_core::machine::Admission;

@@ -4,10 +4,10 @@
 use raft::StateRole;
 
 use super::context::RaftContext;
-use super::peers::{Peer, PeerMessage, Peers};
 use crate::Broker;
 use crate::state::log::{Log, Watermark};
 use crate::state::raft_frame::{RaftEnvelope, RaftPayload, UNPADDED_VERSION};
+use crate::state::replication::raft::peers::{Peer, PeerMessage, Peers};
 use skylark_core::config::raft::member_name;
 use skylark_core::ids::{ConnId, LinkId, LogPos};
 use skylark_core::machine::LinkState;

@@ -5,12 +5,12 @@
 
 use alloc::collections::VecDeque;
 
-use super::node::{NodeState, RaftNode};
 use crate::Broker;
 use crate::machine::PendingAck;
 use crate::state::clients::locks::QueueLocks;
 use crate::state::log::Log;
-use crate::upkeep::replication::mirror::Mirror;
+use crate::state::replication::mirror::Mirror;
+use crate::state::replication::raft::node::{NodeState, RaftNode};
 use skylark_core::backend::table_writer::TableWriter;
 use skylark_core::config::BrokerConfig;
 use skylark_core::output::{Output, ServerEvent};

@@ -18,10 +18,10 @@ use core::ops::Range;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
 use super::context::RaftContext;
-use super::node::{LOST_COMMITS, NodeState, ReadyOutcome};
-use super::storage::{EntryMeta, RaftStorage};
 use crate::state::log::{AppendError, ReplicaAppendError, Watermark};
 use crate::state::raft_frame::RaftPayload;
+use crate::state::replication::raft::node::{LOST_COMMITS, NodeState, ReadyOutcome};
+use crate::state::replication::raft::storage::{EntryMeta, RaftStorage};
 use skylark_core::ids::LogPos;
 use skylark_core::machine::Admission;
 use skylark_core::planted::{Bug, planted};

@@ -15,13 +15,13 @@ use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::{Admin, Auth, Group, Request};
 use skylark_store::{Store, Table};
 
-use super::keys;
 use super::metadata::not_committed;
-use super::node::ForwardedRequest;
-use super::peers::PeerMessage;
-use super::pending::Row;
 use crate::state::log::Watermark;
 use crate::state::raft_frame::{RaftPayload, TableMessage};
+use crate::state::replication::raft::keys;
+use crate::state::replication::raft::node::ForwardedRequest;
+use crate::state::replication::raft::peers::PeerMessage;
+use crate::state::replication::raft::pending::Row;
 use crate::{Broker, HandlerResult, not_supported};
 
 /// Maximum number of forwarded requests that wait on one follower.

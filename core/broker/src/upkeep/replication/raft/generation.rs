@@ -17,7 +17,7 @@ use skylark_store::{Store, Table};
 const GENERATION_TERMS: u64 = 1_000_000_000;
 
 /// Returns whether a node in `term` inherited `entry` from an earlier Raft group.
-pub(super) fn is_inherited(entry: &Entry, term: u64) -> bool {
+pub fn is_inherited(entry: &Entry, term: u64) -> bool {
     entry.term / GENERATION_TERMS < term / GENERATION_TERMS
 }
 

@@ -7,8 +7,8 @@ use skylark_core::wire::body::RaftMember;
 use skylark_core::wire::body::raft_health::{MemberHealth, MemberState, RaftHealth};
 use skylark_store::Store;
 
-use super::node::{NodeState, RaftNode};
 use crate::Broker;
+use crate::state::replication::raft::node::{NodeState, RaftNode};
 
 /// The parts of a group's health whose change is logged.
 #[derive(Debug, PartialEq, Eq)]

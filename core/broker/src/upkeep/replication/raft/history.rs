@@ -2,10 +2,10 @@
 
 use raft::StateRole;
 
-use super::node::NodeState;
-use super::peers::Peer;
 use crate::Broker;
-use crate::administration::history::events::EventKind;
+use crate::state::history::events::EventKind;
+use crate::state::replication::raft::node::NodeState;
+use crate::state::replication::raft::peers::Peer;
 use crate::upkeep::replication::status::{ReplicaStatus, ReplicationStatus};
 use skylark_core::config::raft::member_name;
 use skylark_core::prelude::*;

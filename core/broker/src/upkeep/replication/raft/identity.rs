@@ -21,9 +21,9 @@ use skylark_core::wire::body::RaftMeta;
 use skylark_store::{Store, Table};
 
 use super::context::RaftContext;
-use super::node::{NodeState, RaftNode};
 use crate::Broker;
 use crate::state::raft_frame::{EnvelopeError, MAX_VERSION, MIN_VERSION, Origin, RaftPayload};
+use crate::state::replication::raft::node::{NodeState, RaftNode};
 
 /// Time for which a node remembers that it rejected a peer, in ms. A rejected peer reconnects about once a second.
 const REJECTION_MEMORY_MS: u64 = 10_000;

@@ -3,9 +3,9 @@
 use core::mem::take;
 
 use super::bootstrap::CATCH_UP_RETRY_MS;
-use super::node::NodeState;
 use crate::Broker;
 use crate::state::raft_frame::{Origin, RaftEnvelope, RaftPayload};
+use crate::state::replication::raft::node::NodeState;
 use skylark_core::ids::ConnId;
 use skylark_core::machine::Admission;
 use skylark_core::output::Output;

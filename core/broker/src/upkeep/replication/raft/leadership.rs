@@ -13,11 +13,11 @@ use skylark_core::time::{Instant, Now};
 use skylark_store::{Store, Table};
 
 use super::metadata::not_committed;
-use super::pending::LeaderState;
-use super::table_sync::TableSync;
 use crate::Broker;
 use crate::machine::not_master;
-use crate::messaging::deferred::transaction::Transactions;
+use crate::state::deferred::transaction::Transactions;
+use crate::state::replication::raft::pending::LeaderState;
+use crate::state::replication::raft::table_sync::TableSync;
 
 /// Time that a stopping leader waits for the leadership transfer, in ms.
 const TRANSFER_TIMEOUT_MS: u64 = 3000;

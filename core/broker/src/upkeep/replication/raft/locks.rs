@@ -10,11 +10,11 @@
 use skylark_core::planted::{Bug, planted};
 use skylark_store::Store;
 
-use super::change::Change;
 use super::context::RaftContext;
-use super::pending::Row;
 use crate::Broker;
 use crate::state::clients::locks::{GRACE_PERIOD_MS, QueueLocks};
+use crate::state::replication::raft::change::Change;
+use crate::state::replication::raft::pending::Row;
 use crate::state::tables::offsets::in_flight::GroupQueue;
 
 impl<S: Store> RaftContext<'_, S> {

@@ -6,8 +6,8 @@
 //! other node. It still knows its term and its vote, so it can follow a leader in the meantime.
 
 use super::context::RaftContext;
-use super::storage::RaftStorage;
 use crate::state::raft_frame::{NodeStatus, RaftPayload};
+use crate::state::replication::raft::storage::RaftStorage;
 use skylark_core::backend::table_writer::Version;
 use skylark_core::ordered::OrdMap;
 use skylark_core::output::{Output, ServerEvent};

@@ -16,8 +16,8 @@ use skylark_store::Store;
 
 use super::context::RaftContext;
 use super::entries::ENTRY_MARKER_BYTES;
-use super::node::RaftNode;
-use super::peers::Peer;
+use crate::state::replication::raft::node::RaftNode;
+use crate::state::replication::raft::peers::Peer;
 use crate::{Broker, HandlerResult};
 
 /// Maximum lag, in entries, at which a node counts as caught up. A learner within this lag is promoted to voter.
@@ -170,7 +170,7 @@ impl RaftNode {
     /// Rebuilds the member list from Raft's current configuration. `changes` are the membership changes that were just
     /// applied, and supply the addresses of new members. Returns `false` if `changes` is empty or the node is not
     /// running.
-    pub(super) fn apply_member_changes(&mut self, changes: &[ConfChangeV2]) -> bool {
+    pub fn apply_member_changes(&mut self, changes: &[ConfChangeV2]) -> bool {
         let Some(state) = self.entries().map(|entries| entries.state.conf_state.clone()) else { return false };
         if changes.is_empty() {
             return false;

@@ -2,11 +2,11 @@
 
 use alloc::vec::Vec;
 
-use super::node::{NodeState, RaftNode};
-use super::peers::{Peer, PeerMessage};
 use crate::Broker;
 use crate::state::raft_frame::{KEPT_VERSION, RaftPayload};
-use crate::upkeep::replication::part_repair::Replica;
+use crate::state::replication::part_repair::Replica;
+use crate::state::replication::raft::node::{NodeState, RaftNode};
+use crate::state::replication::raft::peers::{Peer, PeerMessage};
 use skylark_core::machine::LinkState;
 use skylark_store::kept::transfer::Transfer;
 use skylark_store::kept::{KeptLoad, Purpose};

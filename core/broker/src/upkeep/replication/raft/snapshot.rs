@@ -15,12 +15,12 @@ use skylark_core::wire::body::catalog::Holder;
 use skylark_core::wire::body::settings::SettingOverride;
 use skylark_store::{Store, Table};
 
-use super::change::Change;
-use super::node::RaftNode;
-use super::pending::Row;
-use super::table_sync::TableSync;
 use crate::Broker;
 use crate::state::raft_frame::{RaftPayload, TableMessage};
+use crate::state::replication::raft::change::Change;
+use crate::state::replication::raft::node::RaftNode;
+use crate::state::replication::raft::pending::Row;
+use crate::state::replication::raft::table_sync::TableSync;
 use crate::state::tables::Tables;
 use crate::state::tables::deleted::DeletedTopics;
 use crate::state::tables::edges::Edges;
@@ -34,7 +34,7 @@ use crate::upkeep::persist::REPLICATED_TABLES;
 const REQUEST_INTERVAL_MS: u64 = 1000;
 
 impl RaftNode {
-    pub(super) fn needs_snapshot(&self) -> bool {
+    pub fn needs_snapshot(&self) -> bool {
         self.meta.lacks_tables || self.meta.tables_outdated
     }
 

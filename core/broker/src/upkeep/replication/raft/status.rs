@@ -2,8 +2,8 @@
 
 use raft::StateRole;
 
-use super::node::{NodeState, RaftNode, TICK_MS};
 use crate::Broker;
+use crate::state::replication::raft::node::{NodeState, RaftNode, TICK_MS};
 use skylark_core::prelude::*;
 use skylark_store::Store;
 

@@ -5,7 +5,6 @@
 //! `sweep` only frees memory and keeps lag figures current.
 
 mod min_search;
-mod sweep;
 
 use skylark_core::ids::QueueOffset;
 use skylark_core::ordered::OrdMap;
@@ -21,11 +20,11 @@ pub struct Expiry {
     /// The search for the first served message in each queue of the topics that have a `reserve.time`.
     pub searches: OrdMap<(TopicKey, u32), MinSearch>,
     /// The next queue whose search the sweep continues, while a round over those queues is in progress.
-    queue_cursor: Option<(TopicKey, u32)>,
+    pub queue_cursor: Option<(TopicKey, u32)>,
     /// The position of the sweep among the light queues, while a round over them is in progress.
-    light_cursor: Option<usize>,
+    pub light_cursor: Option<usize>,
     /// The earliest start of the next round over the light queues.
-    light_round_at: Instant,
+    pub light_round_at: Instant,
     /// The time of the sweep's next step.
     pub deadline: Option<Instant>,
     /// The store time of the last message that became visible.

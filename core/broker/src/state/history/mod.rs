@@ -3,10 +3,13 @@
 //! The samples take at most 1.5 MB: 720 samples, each with 50 topics of 8 bytes and 50 consumer groups of 32 bytes. A
 //! group's name is shared by all samples, and is freed an hour after the group was deleted.
 
+pub mod events;
+pub mod progress;
+
 use alloc::collections::VecDeque;
 
-use super::events::{EventKind, Events};
-use super::progress::{GroupSample, Progress};
+use crate::state::history::events::{EventKind, Events};
+use crate::state::history::progress::{GroupSample, Progress};
 use skylark_core::ids::LogPos;
 use skylark_core::ordered::OrdSet;
 use skylark_core::prelude::*;

@@ -4,7 +4,7 @@
 
 use alloc::sync::Arc;
 
-use super::samples::TopList;
+use super::TopList;
 use skylark_core::ordered::OrdMap;
 use skylark_core::prelude::*;
 

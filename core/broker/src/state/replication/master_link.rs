@@ -4,7 +4,7 @@
 //! for the log.
 
 use super::synced_offsets::SyncedOffsets;
-use crate::messaging::deferred::progress::DeliveryProgress;
+use crate::state::deferred::progress::DeliveryProgress;
 use skylark_core::ids::{ConnId, LinkId, LogPos, RequestId};
 use skylark_core::machine::LinkState;
 use skylark_core::prelude::*;

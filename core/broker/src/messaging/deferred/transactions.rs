@@ -15,13 +15,13 @@
 
 use alloc::borrow::Cow;
 
-use super::{GROUP, HALF_TOPIC, OP_TOPIC, PendingEnd};
-use crate::administration::metrics::counters::{MessageKind, TopicEvent};
-use crate::messaging::deferred::DeliveryPlan;
 use crate::messaging::deferred::deliver::{Blocked, DELIVERY_COST, DeliveryBudget};
 use crate::messaging::produce::light::MAX_ASSIGNED_BYTES;
-use crate::messaging::produce::types::{Destination, Diversion, PutError, illegal};
+use crate::state::deferred::DeliveryPlan;
+use crate::state::deferred::transaction::{GROUP, HALF_TOPIC, OP_TOPIC, PendingEnd};
 use crate::state::log::AppendResult;
+use crate::state::put::{Destination, Diversion, PutError, illegal};
+use crate::state::statistics::{MessageKind, TopicEvent};
 use crate::{Broker, HandlerResult};
 use skylark_core::auth::Actions;
 use skylark_core::ids::{Call, ConnId, LogPos, QueueOffset};

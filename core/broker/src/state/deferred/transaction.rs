@@ -12,8 +12,6 @@
 //! resets the count. So does a round in which no producer of the message's group can be asked, so a transaction stays
 //! open for as long as its producers are away.
 
-pub mod requests;
-
 use alloc::collections::VecDeque;
 use core::net::IpAddr;
 use core::ops::Range;

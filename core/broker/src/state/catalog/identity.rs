@@ -5,7 +5,7 @@ use skylark_core::wire::body::catalog::{Holder, StoreMark};
 
 /// A store at the time at which its broker became the master.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Baseline {
+pub struct Baseline {
     pub id: Option<String>,
     pub end: u64,
 }
@@ -22,7 +22,7 @@ impl Baseline {
 
 /// Returns why the store of `holder` must not serve as `name`. `expected` is the last mark of that name, and `masters` has
 /// the store ID of each running master.
-pub(super) fn conflict(
+pub fn conflict(
     name: &str,
     holder: &Holder,
     expected: Option<&StoreMark>,
@@ -49,7 +49,7 @@ pub(super) fn conflict(
 }
 
 /// Like [`conflict`], for a replica, which would replace the log of `holder` with that of its master.
-pub(super) fn replica_conflict(name: &str, holder: &Holder, expected: Option<&StoreMark>) -> Option<String> {
+pub fn replica_conflict(name: &str, holder: &Holder, expected: Option<&StoreMark>) -> Option<String> {
     let former = &holder.name;
     (former != name && expected?.id != *holder.store_id.as_ref()?).then(|| {
         format!("this replica of {name} has the store of {former}; restart it with its own or an empty data directory")

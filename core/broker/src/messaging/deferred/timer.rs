@@ -1,8 +1,8 @@
 //! Enqueues timer messages into the timer wheel and delivers them when they are due. `deferred::timer` holds the state.
 
-use super::{NotTimerMessage, PendingCount, TimerKey};
-use crate::administration::metrics::counters::BrokerCounter;
 use crate::messaging::deferred::deliver::{Blocked, DELIVERY_COST, DeliveryBudget};
+use crate::state::deferred::timer::{NotTimerMessage, PendingCount, TimerKey};
+use crate::state::statistics::BrokerCounter;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::{Call, QueueOffset};
 use skylark_core::prelude::*;
@@ -56,7 +56,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Continues the recovery of the timer wheel. Returns `Ok` once it is complete.
-    pub(super) fn load_timer_files(&mut self) -> Result<(), Blocked> {
+    pub(crate) fn load_timer_files(&mut self) -> Result<(), Blocked> {
         self.deferred.timer.poll_ready().map_err(|part| {
             if let Some(part) = part {
                 self.load(CacheMiss::Timer(part));

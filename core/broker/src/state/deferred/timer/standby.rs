@@ -4,7 +4,7 @@
 //! nothing. A new leader therefore starts with a current wheel, however many timer messages the log holds.
 
 use super::{NotTimerMessage, TimerState, TimerWheel};
-use crate::messaging::deferred::progress::{DeliveryProgress, TimerMark};
+use crate::state::deferred::progress::{DeliveryProgress, TimerMark};
 use skylark_core::record::Record;
 use skylark_core::record::delay::slot_of;
 use skylark_core::time::Now;

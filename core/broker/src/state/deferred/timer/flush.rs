@@ -3,7 +3,7 @@
 use core::mem::take;
 
 use super::{FLUSH_MS, TimerFlush, TimerWheel};
-use crate::messaging::deferred::RETRY_MS;
+use crate::state::deferred::RETRY_MS;
 use skylark_core::ids::LogPos;
 use skylark_core::ordered::OrdSet;
 use skylark_core::prelude::*;

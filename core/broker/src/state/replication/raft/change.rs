@@ -9,7 +9,7 @@
 //! checkpoint to tables that already include some of them therefore gives the right result.
 
 use super::keys::{self, Nonce};
-use crate::messaging::deferred::progress::TimerMark;
+use crate::state::deferred::progress::TimerMark;
 use crate::state::raft_frame::MIN_VERSION;
 use crate::state::tables::offsets::in_flight::GroupQueue;
 use crate::state::tables::offsets::replicate::InFlightUpdate;

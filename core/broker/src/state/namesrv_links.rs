@@ -3,8 +3,6 @@
 //! Tracks the connection to each NameServer. Also tracks the requests that changed a topic and must wait until the
 //! broker has registered that change.
 
-pub mod register;
-
 use alloc::collections::VecDeque;
 
 use skylark_core::backend::table_writer::TableVersions;

@@ -19,11 +19,8 @@
 
 mod count;
 mod flush;
-#[cfg(feature = "raft")]
-mod follow;
 mod recall;
 mod recovery;
-pub mod run;
 #[cfg(feature = "raft")]
 mod standby;
 

@@ -1,11 +1,9 @@
 //! Makes bridges visible. A bridge is a client, so the broker knows only what it reports, whether it runs in the same
 //! process or not. The reports become metrics, events, and part of the response to `GET_BROKER_HISTORY`.
 
-pub mod reports;
+use crate::limits::bridge_reports::{MAX_BRIDGES, Report, VALID_MS};
 
-use reports::{MAX_BRIDGES, Report, VALID_MS};
-
-use crate::administration::history::events::EventKind;
+use crate::state::history::events::EventKind;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::ConnId;
 use skylark_core::prelude::*;

@@ -5,10 +5,10 @@
 //! only briefly, and then renders the text outside the lock. Unlike in Apache RocketMQ, the half message count has no
 //! topic label. The drivers add process metrics.
 
-use super::counters::{Buckets, CREATE_LATENCIES, Histogram, LATENCIES, MessageKind, SIZES, TopicEvent};
 use crate::Broker;
 use crate::state::clients::groups::Member;
 use crate::state::log::Watermark;
+use crate::state::statistics::{Buckets, CREATE_LATENCIES, Histogram, LATENCIES, MessageKind, SIZES, TopicEvent};
 use crate::state::tables::topics::{DLQ, RETRY};
 use skylark_core::config::BrokerConfig;
 use skylark_core::ordered::{OrdMap, OrdSet};

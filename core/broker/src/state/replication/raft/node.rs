@@ -20,15 +20,15 @@ use skylark_core::wire::body::{LogKey, RaftMember, RaftMeta};
 use skylark_store::CacheMiss;
 use skylark_store::recovery::RecoveryReport;
 
-use super::generation::is_inherited;
-use super::health::LoggedStatus;
-use super::identity::Identity;
-use super::lost_log::LogCheck;
 use super::peers::{Peer, PeerMessage, Peers};
 use super::pending::LeaderState;
 use super::storage::{EntryMeta, RaftStorage, conf_state_of, decode_conf_change};
 use super::table_sync::TableSync;
 use crate::state::raft_frame::{NodeStatus, RaftEnvelope, RaftPayload, TableMessage};
+use crate::upkeep::replication::raft::generation::is_inherited;
+use crate::upkeep::replication::raft::health::LoggedStatus;
+use crate::upkeep::replication::raft::identity::Identity;
+use crate::upkeep::replication::raft::lost_log::LogCheck;
 
 pub const TICK_MS: u64 = 100;
 /// Interval between leader heartbeats, in ticks.
@@ -297,7 +297,7 @@ impl RaftNode {
         if let NodeState::Running(raw) = &self.state { Some(raw) } else { None }
     }
 
-    pub(super) fn raw_mut(&mut self) -> Option<&mut RawNode<RaftStorage>> {
+    pub fn raw_mut(&mut self) -> Option<&mut RawNode<RaftStorage>> {
         if let NodeState::Running(raw) = &mut self.state { Some(raw) } else { None }
     }
 
@@ -369,7 +369,7 @@ impl RaftNode {
         }
     }
 
-    pub(super) fn election_timeout_ticks(&self) -> usize {
+    pub fn election_timeout_ticks(&self) -> usize {
         self.election_timeout.ticks
     }
 

@@ -17,9 +17,9 @@ use skylark_core::wire::request::Request;
 use skylark_core::wire::types::{DataVersion, RegisterBroker, TopicConfig};
 use skylark_store::{Store, Table};
 
-use super::{NamesrvConn, NamesrvLink, PendingRegistration, TopicWaiter};
 use crate::Broker;
-use crate::administration::metrics::counters::CREATE_LATENCIES;
+use crate::state::namesrv_links::{NamesrvConn, NamesrvLink, PendingRegistration, TopicWaiter};
+use crate::state::statistics::CREATE_LATENCIES;
 use crate::state::tables::topics::{READ, WRITE};
 
 /// Interval between full registrations, in ms. Apache: `registerNameServerPeriod`.

@@ -3,10 +3,13 @@
 //! The counters are sampled every 10 s. A window's value is the difference between the current count and the window's
 //! oldest sample. The statistic names are Apache's.
 
+pub mod latency;
+pub mod outcomes;
+
 use alloc::collections::VecDeque;
 
-use super::latency::LatencyHistogram;
-use super::outcomes::Outcomes;
+use crate::state::statistics::latency::LatencyHistogram;
+use crate::state::statistics::outcomes::Outcomes;
 use crate::state::tables::topics::DLQ;
 use skylark_core::ids::Call;
 use skylark_core::ordered::OrdMap;
