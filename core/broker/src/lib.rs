@@ -1,8 +1,8 @@
 //! The broker: accepts messages, stores them, and delivers them to consumers.
 //!
-//! The modules form floors, which this file lists from the bottom up. A method of [`Broker`] calls only those of its own
-//! floor and of lower ones. A higher floor learns of a change when `Broker::advance` runs it. `cargo xtask tidy` checks
-//! the calls against this list.
+//! Each folder is a floor. From the bottom up, they are `state`, `commit`, `limits`, `messaging`, `upkeep`,
+//! `administration` and `machine`. Code uses only the modules, and the methods and fields of [`Broker`], that are on its
+//! own floor or a lower one. A higher floor learns of a change when `Broker::advance` runs it. `cargo xtask tidy` checks this.
 //!
 //! A file either defines state and never names `Broker`, or contains `impl Broker` handlers. Framing is in
 //! `skylark-core`, and file I/O is in the drivers.
@@ -80,12 +80,81 @@ pub use crate::administration::metrics::Metrics;
 #[cfg(feature = "raft")]
 pub use crate::state::replication::raft::change::count_table_changes;
 pub use limits::state::{HoldCounts, TopicCounts};
-pub use machine::{Broker, Status};
-use machine::{HandlerResult, bad_body, not_supported};
 #[cfg(feature = "raft")]
 pub use state::raft_frame;
+pub use state::role::Status;
 #[cfg(feature = "grpc")]
 pub use state::view;
 pub use state::{log, sql};
 #[cfg(feature = "raft")]
 pub use upkeep::replication::raft::status::RaftStatus;
+
+use alloc::collections::VecDeque;
+
+use skylark_core::backend::table_writer::{TableVersions, TableWriter};
+use skylark_core::config::BrokerConfig;
+use skylark_core::output::Output;
+use skylark_core::prelude::*;
+use skylark_core::time::{Instant, Now};
+use skylark_core::wire::reply::{Refusal, Reply};
+use skylark_store::{Store, StoreRequest};
+
+use state::parked::PendingAck;
+
+/// The result of a request handler: a response, `Ok(None)` if the broker will respond later, or an error response.
+type HandlerResult<L> = Result<Option<Reply<L>>, Refusal>;
+
+/// A callback that resumes a suspended request once the data that it needs has been loaded from storage.
+type Continuation<S> = Box<dyn FnOnce(&mut Broker<S>, Now, &[u8]) -> HandlerResult<<S as Store>::LogSlice> + Send>;
+
+/// The sans-I/O state machine of one broker.
+// A field belongs to the floor that its type's path names, or else to the first floor.
+pub struct Broker<S: Store> {
+    config: BrokerConfig,
+    settings: state::saved_settings::RuntimeSettings,
+    /// The current time, as passed in with the most recent request, timeout or other event.
+    now: Now,
+    log: state::log::Log<S, PendingAck<S::LogSlice>>,
+    tables: state::tables::Tables,
+    /// Schedules the saving of changed tables, and tracks which changes are on disk.
+    writer: TableWriter,
+    recent_topics: state::tables::recent_topics::RecentTopics,
+    recent_offsets: state::tables::offsets::recent::RecentOffsets,
+    /// The write of a checkpoint, and the table versions that must be saved first.
+    held_checkpoint: Option<(TableVersions, StoreRequest)>,
+    /// On a Raft leader, the responses whose table changes are not yet in an entry.
+    #[cfg(feature = "raft")]
+    commit_waiters: Vec<PendingAck<S::LogSlice>>,
+    clients: state::clients::Clients,
+    parked: state::parked::ParkedRequests<Continuation<S>>,
+    links: state::namesrv_links::NamesrvLinks,
+    catalog: state::catalog::CatalogState,
+    replication: state::replication::Replication,
+    deferred: state::deferred::Deferred,
+    statistics: state::statistics::Statistics,
+    history: state::history::History,
+    observations: state::observations::Observations,
+    error_slots: state::failure::ErrorSlots,
+    scan_at: Instant,
+    stopping: bool,
+    out: VecDeque<Output<S::LogSlice>>,
+
+    save_waiters: Vec<commit::SaveWaiter<S::LogSlice>>,
+
+    limits: limits::state::LimitState,
+    expiry: limits::expiry::Expiry,
+    losses: limits::losses::list::Losses,
+    bridges: limits::bridge_reports::BridgeReports,
+
+    defaults: messaging::produce::defaults::MessageDefaults,
+    /// `None` if this broker copies records from another one.
+    restart: Option<messaging::consume::restart::Restart>,
+    lite: messaging::lite::LiteState,
+    lanes: messaging::lanes::Lanes,
+    retry_topics: messaging::consume::retry_topics::RetryTopics,
+    #[cfg(feature = "grpc")]
+    deliveries: messaging::consume::delivery::GrpcDeliveries,
+
+    retention: upkeep::retention::RetentionState,
+    edges: upkeep::edges::contacts::Contacts,
+}

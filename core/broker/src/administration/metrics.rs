@@ -281,7 +281,7 @@ impl<S: Store> Broker<S> {
 
     fn collect_hold_metrics(&self, metrics: &mut Metrics) {
         metrics.add(LOG_LIMIT, "", self.config.max_log_bytes);
-        metrics.add(LOG_FULL, "", self.retention.is_refusing.into());
+        metrics.add(LOG_FULL, "", self.limits.is_refusing.into());
         if let Some((bytes, limit)) = self.history_space() {
             metrics.add(HISTORY, "", bytes);
             metrics.add(HISTORY_LIMIT, "", limit);

@@ -7,12 +7,13 @@ use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_store::Store;
 use skylark_store::consume_queue::TopicKey;
 
-use crate::machine::{PendingAck, not_master};
 use crate::state::log::Watermark;
+use crate::state::parked::PendingAck;
+use crate::state::refusals::not_master;
 use crate::state::replication::raft::change::Change;
 use crate::state::replication::raft::pending::{LeaderState, Row};
+use crate::state::replication::raft::storage::ENTRY_MARKER_BYTES;
 use crate::state::tables::offsets::in_flight::GroupQueue;
-use crate::upkeep::replication::raft::entries::ENTRY_MARKER_BYTES;
 use crate::{Broker, HandlerResult};
 
 /// Maximum length in bytes of the client id in a lock request. The limit ensures that a lock change fits in an entry.

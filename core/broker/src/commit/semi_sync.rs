@@ -5,27 +5,12 @@
 //! NameServers have a store mark beyond the slave's log, so a promotion of that slave reports the loss (CAT-6).
 
 use skylark_core::config::Role;
-use skylark_core::ids::LogPos;
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::time::Instant;
 use skylark_store::Store;
 
 use crate::Broker;
 use crate::state::log::Watermark;
-
-#[derive(Debug, Default)]
-pub struct SemiSync {
-    /// Whether sends wait for a slave.
-    pub is_in_sync: bool,
-    /// The log position that a slave must confirm, and the time by which it must do so to stay or become in sync.
-    target: Option<(LogPos, Instant)>,
-}
-
-impl SemiSync {
-    pub fn deadline(&self) -> Option<Instant> {
-        self.target.filter(|_| self.is_in_sync).map(|(_, deadline)| deadline)
-    }
-}
 
 impl<S: Store> Broker<S> {
     pub(crate) fn is_semi_sync_master(&self) -> bool {

@@ -13,10 +13,11 @@ use skylark_store::Store;
 use super::bridges::BridgeSend;
 use crate::Broker;
 use crate::limits::state::Blocker;
-use crate::machine::not_master;
 use crate::state::history::events::EventKind;
 use crate::state::log::AppendError;
-use crate::state::put::{PutError, STORE_FAILED, unavailable};
+use crate::state::put::{PutError, STORE_FAILED};
+use crate::state::refusals::not_master;
+use crate::state::refusals::unavailable;
 use crate::state::source::Source;
 use crate::state::tables::topics::{DLQ, RETRY};
 
@@ -49,7 +50,7 @@ impl<S: Store> Broker<S> {
     /// Like [`Self::check_writable`], but names the claim that has filled the disk, and accepts a hold's dead letters.
     #[inline]
     pub(crate) fn check_writable_for(&mut self, send: &SendMessage<'_>) -> Result<(), PutError> {
-        if self.log.disk_full_state().is_none() || !self.has_holds() && self.retention.blocker.is_none() {
+        if self.log.disk_full_state().is_none() || !self.has_holds() && self.limits.blocker.is_none() {
             return self.check_writable();
         }
         self.check_accepts_writes()?;
@@ -65,7 +66,7 @@ impl<S: Store> Broker<S> {
     pub(crate) fn check_log_space(&mut self, send: &SendMessage<'_>, count: usize) -> Result<(), PutError> {
         self.check_backlog(send.topic)?;
         let is_limited = self.config.max_log_bytes > 0 || send.group.starts_with(BRIDGE_GROUP_PREFIX);
-        if !is_limited && !self.has_reserve() && self.retention.blocker.is_none() && !self.log.store().is_over_quota() {
+        if !is_limited && !self.has_reserve() && self.limits.blocker.is_none() && !self.log.store().is_over_quota() {
             return Ok(());
         }
         self.check_limited_space(send, send.body.len() + send.properties.len() + count * RECORD_OVERHEAD)
@@ -83,7 +84,7 @@ impl<S: Store> Broker<S> {
         }
         let bridge = bridge_send(send);
         if bridge.is_some() {
-            self.retention.read_ends.get_or_insert_default();
+            self.limits.read_ends.get_or_insert_default();
         }
         if !self.log.fits_cap(len) {
             self.make_space(send, len, Shortage::Cap)?;
@@ -96,7 +97,7 @@ impl<S: Store> Broker<S> {
             return Ok(());
         }
         // The deliveries that free space need what is left of the preallocated log.
-        if self.retention.is_blocked_by_deferred() && self.log.is_storage_full() {
+        if self.limits.is_blocked_by_deferred() && self.log.is_storage_full() {
             return Err(self.refuse_send(send, Shortage::Storage("")));
         }
         if !self.has_reserve() && !is_over_quota {
@@ -125,7 +126,7 @@ impl<S: Store> Broker<S> {
         }
         self.check_blocker();
         let may_wait = self.log.request_space(self.now.mono, len);
-        let is_held = self.retention.blocker.as_ref().is_some_and(|it| !it.is_released && it.at < needed);
+        let is_held = self.limits.blocker.as_ref().is_some_and(|it| !it.is_released && it.at < needed);
         Err(if may_wait && !is_held { PutError::WouldBlock } else { self.refuse_send(send, shortage) })
     }
 
@@ -165,10 +166,10 @@ impl<S: Store> Broker<S> {
     /// These may exceed `maxLogBytes`, because the dead letters of one backlog can double the log.
     pub(crate) fn check_reserved_space(&self) -> Result<(), PutError> {
         let cap = self.config.max_log_bytes;
-        if cap == 0 || self.log.size() < cap + cap.max(self.retention.initial_size) {
+        if cap == 0 || self.log.size() < cap + cap.max(self.limits.initial_size) {
             return Ok(());
         }
-        Err(unavailable(&self.describe_shortage(Shortage::Cap, self.retention.blocker.as_ref())).into())
+        Err(unavailable(&self.describe_shortage(Shortage::Cap, self.limits.blocker.as_ref())).into())
     }
 
     fn is_dead_letter_of_hold(&self, send: &SendMessage<'_>) -> bool {
@@ -176,8 +177,8 @@ impl<S: Store> Broker<S> {
     }
 
     pub(crate) fn count_refusal(&mut self, held_topic: Option<String>) {
-        self.retention.counts.refused += 1;
-        self.retention.counts.topics.entry(held_topic.unwrap_or_default()).or_default().refused += 1;
+        self.limits.counts.refused += 1;
+        self.limits.counts.topics.entry(held_topic.unwrap_or_default()).or_default().refused += 1;
     }
 
     /// Counts a refused send, and returns its error.
@@ -185,18 +186,18 @@ impl<S: Store> Broker<S> {
     fn refuse_send(&mut self, send: &SendMessage<'_>, shortage: Shortage<'_>) -> PutError {
         self.count_refusal(self.held_topic(send.topic, send.properties));
         let pause = bridge_send(send).and_then(|bridge| Some((bridge.name, self.obstacle_of(bridge)?)));
-        let reason = self.describe_shortage(shortage, pause.map(|(_, it)| it).or(self.retention.blocker.as_ref()));
-        if let Some((name, _)) = pause.filter(|_| self.retention.paused.len() < MAX_PAUSED_TOPICS) {
-            self.retention.paused.insert(send.topic.into(), name.into());
+        let reason = self.describe_shortage(shortage, pause.map(|(_, it)| it).or(self.limits.blocker.as_ref()));
+        if let Some((name, _)) = pause.filter(|_| self.limits.paused.len() < MAX_PAUSED_TOPICS) {
+            self.limits.paused.insert(send.topic.into(), name.into());
         }
-        if let Some(blocker @ Blocker { claim, .. }) = &self.retention.blocker
-            && !self.retention.is_refusing
+        if let Some(blocker @ Blocker { claim, .. }) = &self.limits.blocker
+            && !self.limits.is_refusing
             && !matches!(shortage, Shortage::BridgeSpace)
             && self.stops_producers(blocker)
         {
             self.history.events.push(self.now.wall, EventKind::LogFull, &claim.group, &claim.topic);
             self.out.push_back(Output::Event(ServerEvent::LogFull { reason: reason.clone() }));
-            self.retention.is_refusing = true;
+            self.limits.is_refusing = true;
         }
         unavailable(&reason).into()
     }
@@ -204,11 +205,11 @@ impl<S: Store> Broker<S> {
     /// Adds the reasons for refused sends and paused bridges to the runtime info.
     pub(crate) fn describe_refusals(&self, add: &mut dyn FnMut(&str, String)) {
         let cap = self.log.is_at_cap().then_some(Shortage::Cap);
-        if self.retention.is_refusing {
+        if self.limits.is_refusing {
             let shortage = cap.unwrap_or(Shortage::Storage(""));
-            return add("logFullReason", self.describe_shortage(shortage, self.retention.blocker.as_ref()));
+            return add("logFullReason", self.describe_shortage(shortage, self.limits.blocker.as_ref()));
         }
-        for (topic, name) in self.retention.paused.iter().filter(|_| !self.is_slave()) {
+        for (topic, name) in self.limits.paused.iter().filter(|_| !self.is_slave()) {
             if let obstacle @ Some(_) = self.obstacle_of(BridgeSend { name, topic }) {
                 let reason = self.describe_shortage(cap.unwrap_or(Shortage::BridgeSpace), obstacle);
                 add(&format!("bridgeBlocked, {topic}"), reason);
@@ -254,8 +255,8 @@ impl<S: Store> Broker<S> {
 
     /// Returns whether deliveries must leave the remaining space to retention, which needs it to carry messages forward.
     pub(crate) fn must_pause_deliveries(&self) -> bool {
-        let is_stuck = self.retention.blocker.as_ref().is_some_and(|it| it.queue.is_none() && it.is_at_start);
-        self.is_short_of_space() && !is_stuck && !self.retention.awaits_delivery()
+        let is_stuck = self.limits.blocker.as_ref().is_some_and(|it| it.queue.is_none() && it.is_at_start);
+        self.is_short_of_space() && !is_stuck && !self.limits.run.awaits_delivery
     }
 
     /// Checks that the broker accepts messages, which includes the disk usage threshold.

@@ -15,7 +15,8 @@ use skylark_store::Store;
 use super::state::{Claim, TopicBacklog};
 use crate::Broker;
 use crate::state::history::events::EventKind;
-use crate::state::put::{PutError, unavailable};
+use crate::state::put::PutError;
+use crate::state::refusals::unavailable;
 use crate::state::tables::topics::{DLQ, RETRY};
 
 pub(crate) const FREE_SPACE_FACTOR: u64 = 8;
@@ -28,35 +29,35 @@ impl<S: Store> Broker<S> {
     /// Refuses a send to a topic whose backlog has reached its limit.
     #[inline]
     pub(crate) fn check_backlog(&mut self, topic: &str) -> Result<(), PutError> {
-        if self.log.end() >= self.retention.backlogs.valid_until {
+        if self.log.end() >= self.limits.backlogs.valid_until {
             self.request_measurement();
         }
-        match self.retention.backlogs.listed.get(topic) {
+        match self.limits.backlogs.listed.get(topic) {
             Some(backlog) if backlog.is_full() => self.refuse_for_backlog(topic),
             _ => Ok(()),
         }
     }
 
     fn request_measurement(&mut self) {
-        self.retention.backlogs.valid_until = LogPos(u64::MAX);
-        self.retention.backlogs.measured_at = None;
+        self.limits.backlogs.valid_until = LogPos(u64::MAX);
+        self.limits.backlogs.measured_at = None;
         self.log.rerun_retention();
     }
 
     #[cold]
     fn refuse_for_backlog(&mut self, topic: &str) -> Result<(), PutError> {
-        let measured_at = self.retention.backlogs.measured_at;
+        let measured_at = self.limits.backlogs.measured_at;
         if measured_at.is_some_and(|at| self.now.mono.ms_since(at) >= REFUSED_INTERVAL_MS) {
             self.request_measurement();
         }
-        let backlog = self.retention.backlogs.listed.get(topic);
+        let backlog = self.limits.backlogs.listed.get(topic);
         let Some(backlog) = backlog.filter(|backlog| self.has_claim(&backlog.claim)) else { return Ok(()) };
         let reason = format!("the broker has no more space for topic [{topic}]: {}", self.describe_backlog(backlog));
-        if !self.retention.backlogs.is_reported {
+        if !self.limits.backlogs.is_reported {
             self.history.events.push(self.now.wall, EventKind::LogFull, &backlog.claim.group, topic);
             self.out.push_back(Output::Event(ServerEvent::LogFull { reason: reason.clone() }));
         }
-        self.retention.backlogs.is_reported = true;
+        self.limits.backlogs.is_reported = true;
         self.count_refusal(self.held_topic(topic, ""));
         Err(unavailable(&reason).into())
     }
@@ -74,7 +75,7 @@ impl<S: Store> Broker<S> {
 
     /// Returns the backlogs that need an operator's attention, starting with those that are near their limit.
     pub(crate) fn listed_backlogs(&self) -> impl Iterator<Item = &TopicBacklog> {
-        let all = || self.retention.backlogs.listed.values().filter(|it| !self.is_slave() && self.has_claim(&it.claim));
+        let all = || self.limits.backlogs.listed.values().filter(|it| !self.is_slave() && self.has_claim(&it.claim));
         all().filter(|it| it.is_nearly_full()).chain(all().filter(|it| !it.is_nearly_full())).take(MAX_REPORTED)
     }
 
@@ -94,7 +95,7 @@ impl<S: Store> Broker<S> {
     fn describe_backlog(&self, backlog: &TopicBacklog) -> String {
         let (cause, remedy) = self.describe_claim(&backlog.claim, backlog.is_lite);
         let mut size = format_size(backlog.bytes);
-        if let Some(capacity) = self.retention.backlogs.capacity {
+        if let Some(capacity) = self.limits.backlogs.capacity {
             size = format!("{size}, {}% of the store", (backlog.bytes * 100 / capacity.max(1)).min(100));
         }
         if let Some(hours @ 1..) = backlog.since.map(|since| (self.now.wall - since) / 3_600_000) {

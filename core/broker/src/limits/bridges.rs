@@ -21,12 +21,12 @@ impl<S: Store> Broker<S> {
     /// Returns whether retention is blocked below `needed`, but by no claim that pauses this bridge. Starts another
     /// retention run if the last one's findings are outdated.
     pub(crate) fn may_bridge_pass(&mut self, send: BridgeSend<'_>, needed: LogPos) -> bool {
-        if self.retention.blocker.as_ref().is_none_or(|blocker| blocker.is_released) {
+        if self.limits.blocker.as_ref().is_none_or(|blocker| blocker.is_released) {
             return false;
         }
         match self.obstacle_of(send) {
             Some(obstacle) if self.is_claimed(obstacle) => {}
-            None if needed <= self.retention.obstacles_end => return true,
+            None if needed <= self.limits.obstacles_end => return true,
             _ => self.release_blocker(),
         }
         false
@@ -34,7 +34,7 @@ impl<S: Store> Broker<S> {
 
     /// Returns the message that pauses a bridge, as of the last retention run.
     pub(crate) fn obstacle_of(&self, send: BridgeSend<'_>) -> Option<&Blocker> {
-        let found = self.retention.obstacles.iter().find(|obstacle| {
+        let found = self.limits.obstacles.iter().find(|obstacle| {
             let Claim { group, topic, is_hold, .. } = &obstacle.message.claim;
             // A retry can be a message of any topic that its group consumes.
             let topics = if topic.starts_with(RETRY) { self.tables.offsets.topics(group) } else { vec![&**topic] };

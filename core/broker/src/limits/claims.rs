@@ -12,7 +12,7 @@ impl<S: Store> Broker<S> {
     /// Runs retention at once if the message that blocked the last run is no longer claimed.
     #[inline]
     pub(crate) fn check_blocker(&mut self) {
-        if self.retention.blocker.as_ref().is_some_and(|blocker| !blocker.is_released && !self.is_claimed(blocker)) {
+        if self.limits.blocker.as_ref().is_some_and(|blocker| !blocker.is_released && !self.is_claimed(blocker)) {
             self.release_blocker();
         }
     }
@@ -49,7 +49,7 @@ impl<S: Store> Broker<S> {
 
     /// Makes sends wait for another retention run.
     pub(crate) fn release_blocker(&mut self) {
-        if let Some(blocker) = &mut self.retention.blocker {
+        if let Some(blocker) = &mut self.limits.blocker {
             blocker.is_released = true;
             self.log.rerun_retention();
         }
@@ -71,8 +71,7 @@ impl<S: Store> Broker<S> {
     pub(crate) fn claimed_from(&self, group: &str, source: &Source) -> QueueOffset {
         let from = self.uncommitted_from(group, source);
         let Source::Queue(topic, id) = *source else { return from };
-        let read =
-            self.retention.read_ends.as_ref().filter(|_| group.is_empty()).and_then(|ends| ends.get(&(topic, id)));
+        let read = self.limits.read_ends.as_ref().filter(|_| group.is_empty()).and_then(|ends| ends.get(&(topic, id)));
         from.max(self.expired_end(topic, id)).max(read.copied().unwrap_or(0))
     }
 }

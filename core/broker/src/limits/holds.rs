@@ -26,7 +26,7 @@ impl<S: Store> Broker<S> {
     /// Returns the numbers of refused sends and dropped messages since startup.
     #[must_use]
     pub fn hold_counts(&self) -> &HoldCounts {
-        &self.retention.counts
+        &self.limits.counts
     }
 
     /// Returns whether a hold's group has yet to commit any message of its topics.
@@ -91,8 +91,8 @@ impl<S: Store> Broker<S> {
 
     /// Returns the distance from a group's oldest held message to the end of the log, as of the last retention run.
     pub(crate) fn held_bytes(&self, group: &str) -> u64 {
-        let Some(floor) = self.retention.floor(group) else { return 0 };
-        if floor >= self.log.start() || self.log.kept().is_empty() || self.retention.is_refusing {
+        let Some(floor) = self.limits.floor(group) else { return 0 };
+        if floor >= self.log.start() || self.log.kept().is_empty() || self.limits.is_refusing {
             return self.log.end().0.saturating_sub(floor.max(self.log.start()).0);
         }
         // The hold keeps no segment, so only its own topics count.

@@ -81,7 +81,7 @@ impl<S: Store> Broker<S> {
     pub(crate) fn owed_from(&self, group: &str, source: &Source) -> QueueOffset {
         let mut from = self.uncommitted_from(group, source);
         let owner = source.topic_name(self.log.queues()).strip_prefix(DLQ).filter(|_| group.is_empty());
-        let resolved = owner.and_then(|owner| self.retention.resolved.ranges.get(&(owner.into(), source.queue_id())));
+        let resolved = owner.and_then(|owner| self.limits.resolved.ranges.get(&(owner.into(), source.queue_id())));
         for (start, end) in resolved.into_iter().flatten() {
             if *start > from {
                 break;

@@ -5,7 +5,83 @@ use skylark_core::ordered::OrdMap;
 use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Unix};
 
+use skylark_store::consume_queue::TopicKey;
+
 use crate::state::source::Source;
+
+/// The results of the last retention run, and the progress of the current one.
+#[derive(Debug, Default)]
+pub struct LimitState {
+    pub run: RunProgress,
+    /// The oldest record with a copy that may not be durable, and the end of the newest copy.
+    pub copied: Option<(LogPos, LogPos)>,
+    /// The position of the oldest held message as of the last retention run, by group.
+    pub floors: OrdMap<String, LogPos>,
+    pub blocker: Option<Blocker>,
+    /// The last run's obstacles, and the position up to which it searched for them.
+    pub obstacles: Vec<Obstacle>,
+    pub obstacles_end: LogPos,
+    /// The name of the latest bridge that an obstacle has paused, by the topic of its send.
+    pub paused: OrdMap<String, String>,
+    /// Whether the broker refuses producers' sends because of `blocker`.
+    pub is_refusing: bool,
+    /// The size of the log at startup, which exceeds `maxLogBytes` if that limit was lowered.
+    pub initial_size: u64,
+    /// The highest offset at which each queue was pulled, from the first send of a bridge on.
+    pub read_ends: Option<OrdMap<(TopicKey, u32), QueueOffset>>,
+    pub counts: HoldCounts,
+    pub backlogs: Backlogs,
+    pub resolved: Resolved,
+}
+
+impl LimitState {
+    /// Creates the state for a log of `size` bytes that starts at `start`.
+    pub fn new(start: LogPos, size: u64, max_log_bytes: u64) -> Self {
+        // Without a size limit, the first measurement waits for the first scheduled run.
+        let valid_until = if max_log_bytes > 0 { start.plus(max_log_bytes / 2) } else { LogPos(u64::MAX) };
+        Self { initial_size: size, backlogs: Backlogs { valid_until, ..Backlogs::default() }, ..Self::default() }
+    }
+
+    /// Returns whether a deferred message keeps retention from freeing space. Transactions may then end above the disk
+    /// usage threshold.
+    pub fn is_waiting_for_deferred(&self) -> bool {
+        self.is_blocked_by_deferred() || self.run.is_waiting
+    }
+
+    pub fn is_blocked_by_deferred(&self) -> bool {
+        self.blocker.as_ref().is_some_and(|blocker| blocker.queue.is_none())
+    }
+
+    /// Records that the record at `source` has a copy that ends at `end`. The record stays until the copy is durable.
+    pub fn on_copied(&mut self, source: LogPos, end: LogPos, durable: LogPos) {
+        let earlier = self.copied.filter(|(_, end)| *end > durable);
+        self.copied = Some((earlier.map_or(source, |(oldest, _)| oldest.min(source)), end));
+    }
+
+    /// Records a pull at `offset`, which shows the progress of readers that commit no offsets.
+    pub fn on_pull(&mut self, source: &Source, offset: QueueOffset) {
+        if let (Some(ends), Source::Queue(topic, id)) = (&mut self.read_ends, source) {
+            let end = ends.entry((*topic, *id)).or_default();
+            *end = offset.max(*end);
+        }
+    }
+
+    /// Returns the position of a group's oldest held message as of the last retention run.
+    pub fn floor(&self, group: &str) -> Option<LogPos> {
+        self.floors.get(group).copied()
+    }
+}
+
+/// The state of a paused retention run, as far as lower floors depend on it.
+#[derive(Debug, Default)]
+pub struct RunProgress {
+    /// Whether the run waits for a deferred message to be delivered or carried.
+    pub is_waiting: bool,
+    /// Whether that message cannot be carried.
+    pub awaits_delivery: bool,
+    /// The run deletes the records below this position, and has yet to count their loss.
+    pub uncounted_end: LogPos,
+}
 
 /// A consumer group's claim on the messages of a topic that it has not committed.
 #[derive(Clone, Debug, PartialEq, Eq)]

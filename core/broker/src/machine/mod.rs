@@ -14,35 +14,35 @@ use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 
 use skylark_core::auth::{AccessControl, Principal};
-use skylark_core::backend::table_writer::{TableVersions, TableWriter};
+use skylark_core::backend::table_writer::TableWriter;
 use skylark_core::catalog::Catalog;
 use skylark_core::config::{BrokerConfig, Role};
-use skylark_core::ids::{Call, ConnAddrs, ConnId, LinkId, LogPos, RequestId};
+use skylark_core::ids::{Call, ConnAddrs, ConnId, LinkId, RequestId};
 use skylark_core::machine::{Admission, Machine, Never};
 use skylark_core::output::Output;
-use skylark_core::prelude::*;
 use skylark_core::record::TIMER_TOPIC;
 use skylark_core::record::failure::Cause;
 use skylark_core::record::unique_key::UniqueKeys;
 use skylark_core::time::{Instant, Now, earliest};
-use skylark_core::wire::WireError;
 use skylark_core::wire::body::catalog::Holder;
-use skylark_core::wire::codes::Code;
 use skylark_core::wire::ha::ReplicationFrame;
-use skylark_core::wire::reply::{Refusal, Reply};
+use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{Admin, Group, Request};
 use skylark_core::wire::response::Response;
 use skylark_store::recovery::RecoveredStore;
 use skylark_store::{SavedTables, Store, StoreCompletion, StoreRequest, StoreRequestKind, Table};
 
+use crate::Broker;
 use crate::limits::bridge_reports::BridgeReports;
 use crate::limits::expiry::Expiry;
 use crate::limits::losses::list::Losses;
+use crate::limits::state::LimitState;
 use crate::messaging::consume::restart::Restart;
 use crate::messaging::consume::retry_topics::RetryTopics;
 use crate::messaging::consume::send_back::SendBack;
 use crate::messaging::lanes::Lanes;
 use crate::messaging::lite::LiteState;
+use crate::messaging::produce::defaults::MessageDefaults;
 use crate::messaging::produce::light::LightBuffers;
 use crate::state::catalog::CatalogState;
 use crate::state::clients::Clients;
@@ -56,7 +56,7 @@ use crate::state::log::Log;
 use crate::state::namesrv_links::NamesrvLinks;
 use crate::state::observations::Observations;
 use crate::state::parked::ParkedRequests;
-use crate::state::put::unavailable;
+use crate::state::refusals::not_supported;
 use crate::state::replication::Replication;
 use crate::state::replication::master_link::{LOG_LINK, MASTER_LINK, MasterLink};
 #[cfg(feature = "raft")]
@@ -80,94 +80,6 @@ use crate::upkeep::retention::RetentionState;
 
 /// Interval between scans for expired clients, locks and quotas, in ms.
 const SCAN_MS: u64 = 10_000;
-
-/// The result of a request handler: a response, `Ok(None)` if the broker will respond later, or an error response.
-pub(crate) type HandlerResult<L> = Result<Option<Reply<L>>, Refusal>;
-
-/// A callback that resumes a suspended request once the data that it needs has been loaded from storage.
-pub(crate) type Continuation<S> =
-    Box<dyn FnOnce(&mut Broker<S>, Now, &[u8]) -> HandlerResult<<S as Store>::LogSlice> + Send>;
-
-/// The response to a write. The broker holds it until the data is durable enough, for example flushed or replicated.
-#[derive(Debug)]
-pub(crate) struct PendingAck<L> {
-    pub call: Call,
-    pub reply: Reply<L>,
-    pub started_at: Instant,
-}
-
-/// Values that the broker fills in for incoming messages.
-#[derive(Debug)]
-pub(crate) struct MessageDefaults {
-    /// Encoded properties that the broker adds to every message. The send path temporarily takes this string, so that
-    /// it can borrow the broker mutably without a copy.
-    pub default_properties: String,
-    pub unique_keys: UniqueKeys,
-    /// The last queue chosen round-robin for a send that named no queue.
-    pub last_queue: u32,
-    /// The number of pops from priority topics, from which `consume::priority` derives its random choices.
-    pub priority_pops: u32,
-    pub light: LightBuffers,
-}
-
-/// The sans-I/O state machine of one broker.
-pub struct Broker<S: Store> {
-    pub(crate) config: BrokerConfig,
-    pub(crate) settings: RuntimeSettings,
-    /// The current time, as passed in with the most recent request, timeout or other event.
-    pub(crate) now: Now,
-    pub(crate) log: Log<S, PendingAck<S::LogSlice>>,
-    pub(crate) tables: Tables,
-    /// Schedules the saving of changed tables, and tracks which changes are on disk.
-    pub(crate) writer: TableWriter,
-    pub(crate) recent_topics: RecentTopics,
-    pub(crate) recent_offsets: RecentOffsets,
-    /// The write of a checkpoint, and the table versions that must be saved first.
-    pub(crate) held_checkpoint: Option<(TableVersions, StoreRequest)>,
-    /// On a Raft leader, the responses whose table changes are not yet in an entry.
-    #[cfg(feature = "raft")]
-    pub(crate) commit_waiters: alloc::vec::Vec<PendingAck<S::LogSlice>>,
-    pub(crate) save_waiters: alloc::vec::Vec<crate::commit::SaveWaiter<S::LogSlice>>,
-    pub(crate) deferred: Deferred,
-    pub(crate) expiry: Expiry,
-    pub(crate) retention: RetentionState,
-    pub(crate) losses: Losses,
-    /// `None` if this broker copies records from another one.
-    pub(crate) restart: Option<Restart>,
-    pub(crate) clients: Clients,
-    pub(crate) lite: LiteState,
-    pub(crate) lanes: Lanes,
-    pub(crate) error_slots: ErrorSlots,
-    pub(crate) retry_topics: RetryTopics,
-    #[cfg(feature = "grpc")]
-    pub(crate) deliveries: crate::messaging::consume::delivery::GrpcDeliveries,
-    pub(crate) parked: ParkedRequests<Continuation<S>>,
-    pub(crate) links: NamesrvLinks,
-    pub(crate) catalog: CatalogState,
-    pub(crate) replication: Replication,
-    pub(crate) defaults: MessageDefaults,
-    pub(crate) statistics: Statistics,
-    pub(crate) history: History,
-    pub(crate) observations: Observations,
-    pub(crate) bridges: BridgeReports,
-    pub(crate) edges: Contacts,
-    scan_at: Instant,
-    pub(crate) stopping: bool,
-    pub(crate) out: VecDeque<Output<S::LogSlice>>,
-}
-
-/// A snapshot of a broker's role and log positions, for in-process monitoring.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Status {
-    /// One of `SEMI_SYNC_MASTER`, `ASYNC_MASTER`, `SYNC_MASTER`, `SLAVE`, `LEADER` or `FOLLOWER`.
-    pub role: &'static str,
-    /// End of the log.
-    pub end: LogPos,
-    /// Position below which the log survives a power failure.
-    pub flushed: LogPos,
-    /// Position below which messages are visible to consumers.
-    pub visible: LogPos,
-}
 
 impl<S: Store> Broker<S> {
     /// Creates a broker on a recovered store. All randomness derives from `seed`.
@@ -240,7 +152,7 @@ impl<S: Store> Broker<S> {
             catalog: CatalogState::new(seed, is_writer.then_some(recovered.end)),
             replication: Replication {
                 slaves: Slaves::default(),
-                semi_sync: crate::commit::semi_sync::SemiSync::default(),
+                semi_sync: crate::state::replication::semi_sync::SemiSync::default(),
                 mirror: crate::state::replication::mirror::Mirror::default(),
                 part_repair: crate::state::replication::part_repair::PartRepair::default(),
                 scrub: crate::state::replication::scrub::Scrub::default(),
@@ -251,11 +163,8 @@ impl<S: Store> Broker<S> {
             history: History::new(now, recovered.end),
             restart: is_writer.then(|| Restart::new(now, recovered.end)),
             losses: Losses::default(),
-            retention: RetentionState::new(
-                log_start,
-                recovered.end.0.saturating_sub(log_start.0),
-                config.max_log_bytes,
-            ),
+            retention: RetentionState::default(),
+            limits: LimitState::new(log_start, recovered.end.0.saturating_sub(log_start.0), config.max_log_bytes),
             log: Log::new(&config, store, recovered, now),
             config,
             settings,
@@ -319,7 +228,7 @@ impl<S: Store> Broker<S> {
         broker.log.update_corrupt_parts();
         broker.log.awaits_offsets = broker.tables.offsets.is_dirty() && is_writer && !broker.config.raft.enabled;
         broker.restore_locks(saved.locks);
-        broker.restore_losses(saved.losses);
+        broker.restore_losses(saved.losses, is_writer);
         broker.record_synced_offsets();
         broker.sync_table_versions();
         broker.init_raft();
@@ -612,7 +521,7 @@ impl<S: Store> Machine for Broker<S> {
             self.release_readers_if_unready(now);
             self.start_sweep(now);
             self.log.refresh_high_usage(self.scan_at, &self.config);
-            if self.has_holds() || !self.retention.backlogs.listed.is_empty() {
+            if self.has_holds() || !self.limits.backlogs.listed.is_empty() {
                 self.log.keep_retention_active(now.mono, &self.config);
             }
             self.start_lane_scan(now);
@@ -793,21 +702,4 @@ impl<S: Store> Broker<S> {
         self.finish(call, response);
         Admission::Accepted
     }
-}
-
-/// Returns the refusal for a request whose body cannot be decoded.
-pub(crate) fn bad_body(name: &str, reason: &WireError) -> Refusal {
-    Refusal::new(Code::SYSTEM_ERROR, format!("invalid {name} request body: {reason}"))
-}
-
-/// Returns the refusal for an unsupported request code.
-pub(crate) fn not_supported(code: i32) -> Refusal {
-    Refusal::new(Code::REQUEST_CODE_NOT_SUPPORTED, format!(" request type {code} not supported"))
-}
-
-/// Returns the refusal for a write on a slave or a Raft follower.
-pub(crate) fn not_master() -> Refusal {
-    unavailable(
-        "this broker is a read-only slave or Raft follower; retry, so that the request reaches the master or leader",
-    )
 }

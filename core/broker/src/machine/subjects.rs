@@ -21,6 +21,8 @@ use skylark_core::wire::request::{Lane, Pop, Request, SendMessage};
 use skylark_store::Store;
 
 use crate::Broker;
+use crate::state::clients::subject_requests::is_half;
+use crate::state::clients::subject_requests::revoked;
 use crate::state::clients::throttle::quota_exceeded;
 
 const QUOTA_SETTINGS: &str = "subjectMessagesPerSecond, subjectBytesPerSecond";
@@ -176,18 +178,7 @@ fn expanded_size(send: &SendMessage<'_>, max: usize) -> Option<usize> {
     }
 }
 
-pub(crate) fn is_half(send: &SendMessage<'_>) -> bool {
-    properties::get(send.properties, properties::TRAN_MSG).is_some()
-}
-
 fn is_lite(send: &SendMessage<'_>) -> bool {
     let first = batch::entries(if send.batch { send.body } else { &[] }).next().and_then(Result::ok);
     properties::get(first.map_or(send.properties, |entry| entry.properties), properties::LITE_TOPIC).is_some()
-}
-
-pub(crate) fn revoked() -> Refusal {
-    Refusal::new(
-        Code::NO_PERMISSION,
-        "the token role has changed, or the subject was disconnected; connect again with a new token",
-    )
 }

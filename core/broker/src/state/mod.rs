@@ -13,6 +13,7 @@ pub mod put; // the destination, result and errors of an append
 #[cfg(feature = "raft")]
 pub mod raft_frame; // the messages between Raft nodes
 pub mod recording; // counts failures and notes changes, for the reports of floor 6
+pub mod refusals; // common refusals
 pub mod replication; // slaves, the link to the master, and the Raft node
 pub mod role; // master, slave, leader or follower
 pub mod saved_settings; // the settings that were changed at runtime

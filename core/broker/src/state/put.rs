@@ -1,8 +1,9 @@
 //! The destination, result and error types of a put, which appends a message to the log.
 
 use crate::state::log::{AppendError, AppendResult};
+use crate::state::refusals::illegal;
+use crate::state::refusals::unavailable;
 use skylark_core::prelude::*;
-use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::types::TopicConfig;
 use skylark_store::consume_queue::TopicKey;
@@ -73,15 +74,3 @@ impl From<AppendError> for PutError {
 /// The error message that producers receive after a storage failure.
 pub const STORE_FAILED: &str =
     "the store failed and accepts no more messages; see the broker's log, then restart the broker";
-
-/// Returns the refusal for a message that this broker cannot accept now, but another broker might.
-#[cold]
-pub fn unavailable(reason: &str) -> Refusal {
-    Refusal::new(Code::SERVICE_NOT_AVAILABLE, reason)
-}
-
-/// Returns the refusal for an invalid message, which no broker would accept.
-#[cold]
-pub fn illegal(reason: &str) -> Refusal {
-    Refusal::new(Code::MESSAGE_ILLEGAL, reason)
-}

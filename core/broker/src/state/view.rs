@@ -1,7 +1,7 @@
 //! Read-only access to a broker's limits, topics and consumer groups, for protocol handlers in the same process.
 
 pub use super::tables::group_attributes::{LiteSettings, Model as LiteModel};
-use crate::machine::Broker;
+use crate::Broker;
 pub use skylark_core::topic_attributes::TopicType;
 use skylark_core::wire::body::GroupConfig;
 pub use skylark_core::wire::body::retry_policy::RetryPolicy;

@@ -216,7 +216,7 @@ fn history_refuses_sends_until_a_retention_is_lowered() {
     world.request(set_topic("T", &[("reserve.bytes", "1000000")]));
     world.advance(10_000);
     world.send_large("T", 200);
-    assert_eq!((world.broker.retention.is_refusing, world.losses()), (false, vec![]));
+    assert_eq!((world.broker.limits.is_refusing, world.losses()), (false, vec![]));
 }
 
 #[test]

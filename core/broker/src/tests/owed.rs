@@ -193,7 +193,7 @@ fn a_backlog_is_listed_early_and_stops_only_its_own_topic_until_it_is_released()
     let (count, remark) = world.fill("T");
     assert!(remark.contains("consumer group [G]") && (175..190).contains(&count), "{count}: {remark}");
     world.send_large("other", 1000);
-    assert!(world.backlogs()[0].starts_with("backlogFull, T") && !world.broker.retention.is_refusing);
+    assert!(world.backlogs()[0].starts_with("backlogFull, T") && !world.broker.limits.is_refusing);
     assert_eq!((world.min_max("T"), world.losses()), ((0, 100 + count as i64), vec![]));
 
     world.commit_for("G", queue("T"), 100 + count as i64);

@@ -39,7 +39,7 @@ impl<S: Store> Broker<S> {
             let version = self.settings.table.get(&key).map_or(0, |known| known.version + 1).max(last_entry);
             #[cfg(feature = "raft")]
             if self.is_raft_node() {
-                let leader = self.leader_state().ok_or_else(crate::machine::not_master)?;
+                let leader = self.leader_state().ok_or_else(crate::state::refusals::not_master)?;
                 leader.put(Row::Setting(key.clone()), Change::Setting { key, value, version });
                 continue;
             }

@@ -27,11 +27,12 @@ use skylark_store::consume_queue::{CqUnit, OffsetRange, TopicKey};
 use skylark_store::{Store, Table};
 
 use self::store_times::StoreTimes;
+use crate::messaging::consume::offsets::ResetTarget;
 use crate::messaging::deferred::transactions::ResumeCheck;
 use crate::state::log::Watermark;
+use crate::state::refusals::{bad_body, not_supported};
 use crate::state::statistics::{Window, ratio};
-use crate::{Broker, HandlerResult, bad_body, not_supported};
-use reset_offset::ResetTarget;
+use crate::{Broker, HandlerResult};
 
 /// Maximum number of ConsumeQueue entries in one response.
 const MAX_UNITS: i32 = 4096;

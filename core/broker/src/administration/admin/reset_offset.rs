@@ -6,7 +6,8 @@
 //! offset of every queue before applying any.
 
 use crate::commit::IfUnsaved;
-use crate::machine::not_master;
+use crate::messaging::consume::offsets::ResetTarget;
+use crate::state::refusals::not_master;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::{Call, ConnId};
 use skylark_core::ordered::OrdMap;
@@ -34,18 +35,6 @@ pub struct PendingReset {
     offsets: Vec<i64>,
     at: i64,
     force: bool,
-}
-
-/// The target of an offset reset. `queue_id` is -1 for all queues, and `offset` is -1 to reset by time.
-#[derive(Clone, Copy, Debug)]
-pub struct ResetTarget {
-    pub queue_id: i32,
-    pub offset: i64,
-    /// The Unix time in milliseconds to reset to. A negative value means the end of the queue.
-    pub at: i64,
-    /// Whether the reset may move offsets forward as well as backward. Applies only if the consumers perform the reset,
-    /// not the broker.
-    pub force: bool,
 }
 
 impl<S: Store> Broker<S> {

@@ -137,11 +137,11 @@ impl<S: Store> Broker<S> {
         self.describe_refusals(&mut add);
         self.describe_backlogs(&mut add);
         self.describe_history(&mut add);
-        if self.config.max_log_bytes > 0 || self.has_holds() || self.retention.is_refusing {
+        if self.config.max_log_bytes > 0 || self.has_holds() || self.limits.is_refusing {
             let held = self.active_holds().map(|hold| self.held_bytes(&hold.group)).max().unwrap_or(0);
             add("maxLogBytes", self.config.max_log_bytes.to_string());
             add("whenLogFull", self.config.when_log_full.name().into());
-            add("logFull", self.retention.is_refusing.to_string());
+            add("logFull", self.limits.is_refusing.to_string());
             add("heldBytes", held.to_string());
             add("refusedSends", self.hold_counts().refused.to_string());
             add("droppedMessages", self.hold_counts().dropped.to_string());

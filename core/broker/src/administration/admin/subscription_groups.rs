@@ -12,9 +12,10 @@ use skylark_core::wire::request::Group;
 use skylark_store::{Store, Table};
 
 use crate::state::clients::filter::{SqlFilter, is_sql};
+use crate::state::refusals::bad_body;
 use crate::state::tables::subscription_groups::check_group_name;
 use crate::state::tables::topics::check_name;
-use crate::{Broker, HandlerResult, bad_body};
+use crate::{Broker, HandlerResult};
 
 impl<S: Store> Broker<S> {
     /// Dispatches a consumer group request to its handler.

@@ -28,7 +28,7 @@ impl<S: Store> Broker<S> {
         self.set_time(now);
         if self.tables.topics.get(name).is_none() {
             if self.is_slave() {
-                return Err(crate::machine::not_master());
+                return Err(crate::state::refusals::not_master());
             }
             let config = self.auto_topic_config(name, topics::AUTO_CREATE, QUEUES)?;
             self.set_topic(now, config);

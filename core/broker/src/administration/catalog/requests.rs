@@ -5,8 +5,9 @@
 use alloc::sync::Arc;
 
 use super::apply::{invalid_value, parse_group};
-use crate::machine::{bad_body, not_master};
-use crate::{Broker, HandlerResult, not_supported};
+use crate::state::refusals::not_supported;
+use crate::state::refusals::{bad_body, not_master};
+use crate::{Broker, HandlerResult};
 use skylark_core::auth::Users;
 use skylark_core::catalog::{Catalog, HAS_CATALOG, MAX_STATUS_WAITERS, PAGE_BYTES, STATUS_WAIT_MS, row_bytes};
 use skylark_core::config::SETTINGS;

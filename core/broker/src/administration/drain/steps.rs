@@ -15,10 +15,11 @@ use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::QueueRef;
 use skylark_store::{Store, Table};
 
-use crate::machine::not_master;
+use crate::state::refusals::bad_body;
+use crate::state::refusals::not_master;
 use crate::state::tables::drain_state::{FLOOR_PREFIX, FORMER_HOMES, PAUSED, RECALL_EPOCH, SEALED_AT, STATE};
 use crate::state::tables::topics::{WRITE, check_characters};
-use crate::{Broker, HandlerResult, bad_body};
+use crate::{Broker, HandlerResult};
 
 const STARTED_AT: &str = "startedAt";
 /// The topics that were not writable before the drain, separated by semicolons.

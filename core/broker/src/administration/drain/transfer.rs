@@ -21,13 +21,16 @@ use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_store::light::lanes::{LaneId, LaneKind};
 use skylark_store::{CacheMiss, Store};
 
-use crate::machine::{PendingAck, not_master};
 use crate::state::deferred::transaction::HALF_TOPIC;
 use crate::state::log::{Watermark, WatermarkSet};
-use crate::state::put::{Destination, PutError, illegal, unavailable};
+use crate::state::parked::PendingAck;
+use crate::state::put::{Destination, PutError};
+use crate::state::refusals::bad_body;
+use crate::state::refusals::not_master;
+use crate::state::refusals::{illegal, unavailable};
 use crate::state::statistics::MessageKind;
 use crate::state::tables::topics::{DLQ, RETRY, Topic, check_name, check_sendable};
-use crate::{Broker, HandlerResult, bad_body};
+use crate::{Broker, HandlerResult};
 
 const PAGE_RECORDS: usize = 1024;
 /// A page is larger only if it has a single record.

@@ -113,14 +113,14 @@ impl<S: Store> Broker<S> {
     }
 
     /// Restores the list, and reports the losses of a promotion or of a deletion that a crash has interrupted.
-    pub(crate) fn restore_losses(&mut self, saved: LossTable) {
+    pub(crate) fn restore_losses(&mut self, saved: LossTable, is_writer: bool) {
         self.losses.table.losses = saved.losses;
         self.losses.table.was_slave = self.config.role == Role::Slave && !self.config.raft.enabled;
         let started_at = self.statistics.started.wall.0;
         self.losses.table.imported_at = saved.imported_at;
         self.losses.table.rolled_back_at = saved.rolled_back_at;
         if saved.imported_at == Some(0) {
-            self.losses.table.imported_at = self.restart.is_some().then_some(started_at);
+            self.losses.table.imported_at = is_writer.then_some(started_at);
             self.writer.mark_changed(Table::Losses);
         }
         if self.losses.table.was_slave {
@@ -130,7 +130,7 @@ impl<S: Store> Broker<S> {
             self.report_loss(Loss { is_minimum: Some(true), ..Loss::new(LossCause::Promotion, "", "") });
         }
         if saved.was_slave != self.losses.table.was_slave {
-            self.losses.table.rolled_back_at = self.restart.is_some().then_some(started_at);
+            self.losses.table.rolled_back_at = is_writer.then_some(started_at);
             self.writer.mark_changed(Table::Losses);
             let counts: Vec<u32> = self.log.queues().topics().map(|(_, count)| count).collect();
             for (key, count) in (0..).map(TopicKey).zip(counts) {
@@ -153,7 +153,7 @@ impl<S: Store> Broker<S> {
     /// Lists the messages that an operator has abandoned on a retired broker.
     #[cfg(not(target_family = "wasm"))]
     pub(crate) fn report_abandoned(&mut self, call: Call, body: &[u8]) -> HandlerResult<S::LogSlice> {
-        let table = LossTable::decode(body).map_err(|reason| crate::bad_body("losses", &reason))?;
+        let table = LossTable::decode(body).map_err(|reason| crate::state::refusals::bad_body("losses", &reason))?;
         for loss in table.losses {
             self.report_loss(Loss { cause: LossCause::Retired.name().into(), messages: loss.messages.max(0), ..loss });
         }

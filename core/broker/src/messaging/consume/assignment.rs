@@ -4,11 +4,12 @@
 //! A topic's queues are spread over several brokers, so the broker first requests the route from a NameServer. Pop
 //! consumers can share queues. By default, every pop consumer reads every queue.
 
+use crate::state::refusals::bad_body;
 #[cfg(feature = "raft")]
 use crate::state::replication::raft::pending::Row;
 use crate::state::tables::subscription_groups::check_group_name;
 use crate::state::tables::topics::{READ, RETRY, check_name};
-use crate::{Broker, HandlerResult, bad_body};
+use crate::{Broker, HandlerResult};
 use skylark_core::allocate::average;
 use skylark_core::ids::Call;
 use skylark_core::prelude::*;

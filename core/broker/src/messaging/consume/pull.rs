@@ -13,7 +13,7 @@ use crate::state::clients::filter::{Filter, FilterText};
 use crate::state::clients::groups::ConsumerGroup;
 use crate::state::clients::quotas::QuotaKey;
 use crate::state::parked::pulls::{FILTERED_HOLD_MS, HeldPull};
-use crate::state::put::unavailable;
+use crate::state::refusals::unavailable;
 use crate::state::replication::master_link::MasterLink;
 use crate::state::source::Source;
 use crate::state::tables::subscription_groups::check_group_name;
@@ -316,7 +316,7 @@ impl<S: Store> Broker<S> {
             Err(missing) => return self.resume_pull_after(missing, pull),
         };
         if pull.group != TOOLS_GROUP {
-            self.retention.on_pull(&pull.source, max.min(offset.max(0) as u64));
+            self.limits.on_pull(&pull.source, max.min(offset.max(0) as u64));
         }
         // A slave may not yet have the messages that the group already read from the master. A replica can also show a
         // message before the master does, if the master's disk is slower.

@@ -10,7 +10,8 @@
 
 use super::retry::dead_letter_plan;
 use crate::Broker;
-use crate::messaging::deferred::deliver::{Blocked, DELIVERY_COST, DeliveryBudget};
+use crate::messaging::deferred::deliver::{DELIVERY_COST, DeliveryBudget};
+use crate::state::deferred::Blocked;
 use crate::state::deferred::DeliveryPlan;
 use crate::state::tables::deleted::MAX_DELETED;
 use crate::state::tables::group_attributes::bound_topic;

@@ -27,7 +27,8 @@ use skylark_store::consume_queue::{CqUnit, TopicKey};
 use super::retry::{Original, dead_letter_plan};
 use super::sharing::{RECHECK_MS, Unclaimed};
 use crate::Broker;
-use crate::messaging::deferred::deliver::{Blocked, DELIVERY_COST, DeliveryBudget};
+use crate::messaging::deferred::deliver::{DELIVERY_COST, DeliveryBudget};
+use crate::state::deferred::Blocked;
 use crate::state::deferred::DeliveryPlan;
 use crate::state::tables::offsets::in_flight::{Expired, GroupQueue, InFlightMessage};
 use crate::state::tables::topics::RETRY;
@@ -75,7 +76,7 @@ impl<S: Store> Broker<S> {
             None => CqUnit::GAP,
         };
         // The count would take the message for one that the consumer has acknowledged.
-        if self.retention.is_loss_uncounted(unit.at) {
+        if unit.at < self.limits.run.uncounted_end {
             return Err(Blocked::Retry);
         }
         let message = self.tables.offsets.in_flight_message(group_queue, offset).cloned();

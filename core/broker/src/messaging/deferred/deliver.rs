@@ -25,9 +25,10 @@ use skylark_store::corruption::CorruptRange;
 use skylark_store::{ReadResult, Store, is_valid_topic};
 
 use crate::Broker;
+use crate::state::deferred::Blocked;
+use crate::state::deferred::DeliveryPlan;
 use crate::state::deferred::delay_levels::DelayProgress;
 use crate::state::deferred::transaction::HALF_TOPIC;
-use crate::state::deferred::{DeliveryPlan, RETRY_MS};
 use crate::state::log::AppendResult;
 use crate::state::put::{Destination, PutError};
 use crate::state::statistics::{MessageKind, TopicEvent};
@@ -40,36 +41,6 @@ const BUDGET: (usize, usize) = (512, 256 << 10);
 pub(crate) const DELIVERY_COST: usize = 8;
 /// Delay before delivery resumes if the Raft entry being built is full, in ms.
 const FULL_ENTRY_RETRY_MS: u64 = 10;
-
-/// The reason that a due message cannot be delivered now.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Blocked {
-    /// The broker is waiting for the store to read data or to preallocate log space. Delivery resumes when that
-    /// completes.
-    Completion,
-    /// The store refused the append. Delivery is retried after a backoff.
-    Retry,
-    /// The broker has reached the limit on the messages or bytes that it processes in one run of the delivery loop for
-    /// deferred messages.
-    BudgetSpent,
-}
-
-impl Blocked {
-    /// Returns when to try again, or `None` if a storage completion resumes the work.
-    fn resume_at(self, now: Now) -> Option<Instant> {
-        match self {
-            Self::Completion => None,
-            Self::Retry => Some(now.mono.plus_ms(RETRY_MS)),
-            Self::BudgetSpent => Some(now.mono),
-        }
-    }
-}
-
-impl From<PutError> for Blocked {
-    fn from(error: PutError) -> Self {
-        if let PutError::WouldBlock = error { Self::Completion } else { Self::Retry }
-    }
-}
 
 /// Limits the work and the bytes that one iteration of the deferred message delivery loop may process. Inspecting a
 /// message subtracts 1 from `work`, and delivering one subtracts `DELIVERY_COST`.
@@ -306,7 +277,7 @@ impl<S: Store> Broker<S> {
         }
         self.deferred.resolve_topics(self.log.queues());
         let stored = result?;
-        self.retention.on_copied(record.position, stored.end, self.durable_offset());
+        self.limits.on_copied(record.position, stored.end, self.durable_offset());
         if let Some(delivery) = Delivery::from_header(new_record.prepared_offset, now.wall, record.properties) {
             self.log.track_delivery(delivery);
         }

@@ -16,7 +16,8 @@ use skylark_core::wire::request::SendMessage;
 use skylark_store::Store;
 
 use crate::Broker;
-use crate::state::put::{Destination, Diversion, illegal};
+use crate::state::put::{Destination, Diversion};
+use crate::state::refusals::illegal;
 
 /// Properties that only the broker may set, such as the original topic and queue of a deferred message.
 pub(crate) const BROKER_PROPERTIES: [&str; 13] = [

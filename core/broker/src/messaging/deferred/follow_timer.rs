@@ -1,7 +1,8 @@
 //! Keeps a Raft follower's timer wheel up to date. `standby` holds the state.
 
 use crate::Broker;
-use crate::messaging::deferred::deliver::{Blocked, DeliveryBudget};
+use crate::messaging::deferred::deliver::DeliveryBudget;
+use crate::state::deferred::Blocked;
 use skylark_core::record::Record;
 use skylark_core::time::Now;
 use skylark_store::consume_queue::OffsetRange;

@@ -1,6 +1,7 @@
 //! Enqueues timer messages into the timer wheel and delivers them when they are due. `deferred::timer` holds the state.
 
-use crate::messaging::deferred::deliver::{Blocked, DELIVERY_COST, DeliveryBudget};
+use crate::messaging::deferred::deliver::{DELIVERY_COST, DeliveryBudget};
+use crate::state::deferred::Blocked;
 use crate::state::deferred::timer::{NotTimerMessage, PendingCount, TimerKey};
 use crate::state::statistics::BrokerCounter;
 use crate::{Broker, HandlerResult};

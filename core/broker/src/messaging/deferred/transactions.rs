@@ -15,12 +15,14 @@
 
 use alloc::borrow::Cow;
 
-use crate::messaging::deferred::deliver::{Blocked, DELIVERY_COST, DeliveryBudget};
+use crate::messaging::deferred::deliver::{DELIVERY_COST, DeliveryBudget};
 use crate::messaging::produce::light::MAX_ASSIGNED_BYTES;
+use crate::state::deferred::Blocked;
 use crate::state::deferred::DeliveryPlan;
 use crate::state::deferred::transaction::{GROUP, HALF_TOPIC, OP_TOPIC, PendingEnd};
 use crate::state::log::AppendResult;
-use crate::state::put::{Destination, Diversion, PutError, illegal};
+use crate::state::put::{Destination, Diversion, PutError};
+use crate::state::refusals::illegal;
 use crate::state::statistics::{MessageKind, TopicEvent};
 use crate::{Broker, HandlerResult};
 use skylark_core::auth::Actions;
@@ -118,7 +120,7 @@ impl<S: Store> Broker<S> {
     }
 
     fn resolve_transaction(&mut self, now: Now, end: PendingEnd) -> Result<(), PutError> {
-        if self.retention.is_waiting_for_deferred() { self.check_accepts_writes() } else { self.check_writable() }?;
+        if self.limits.is_waiting_for_deferred() { self.check_accepts_writes() } else { self.check_writable() }?;
         let error = |reason: &str| {
             let remark = format!(
                 "cannot end the transaction: no pending half message at queue offset {} (physical offset {}): {reason}",

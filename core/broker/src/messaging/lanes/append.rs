@@ -3,7 +3,8 @@
 use super::renewal::Marker;
 use crate::Broker;
 use crate::state::log::AppendResult;
-use crate::state::put::{Destination, PutError, illegal};
+use crate::state::put::{Destination, PutError};
+use crate::state::refusals::illegal;
 use crate::state::statistics::MessageKind;
 use skylark_core::ids::{Call, ConnId, QueueOffset};
 use skylark_core::planted::{Bug, planted};

@@ -3,7 +3,7 @@
 //! An entry stays readable until retention deletes its segment. The deletion of its topic and the topic's
 //! `reserve.time` do not affect it, because a lane records what was stored, not what can still be consumed.
 
-use crate::machine::not_master;
+use crate::state::refusals::not_master;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::{Call, QueueOffset};
 use skylark_core::prelude::*;

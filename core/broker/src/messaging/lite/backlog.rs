@@ -18,9 +18,9 @@ use skylark_store::Store;
 use skylark_store::light::LightKey;
 
 use super::LiteState;
-use crate::administration::admin::reset_offset::ResetTarget;
 use crate::commit::IfUnsaved;
-use crate::machine::not_master;
+use crate::messaging::consume::offsets::ResetTarget;
+use crate::state::refusals::not_master;
 use crate::state::tables::group_attributes::{BIND_TOPIC, LiteSettings, Model, bound_topic};
 use crate::state::tables::offsets::light::{Backlog, Name, parent_of};
 use crate::{Broker, HandlerResult};

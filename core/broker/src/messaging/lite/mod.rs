@@ -34,7 +34,8 @@ pub(crate) use state::LiteState;
 
 use receive::LiteRequest;
 
-use crate::{Broker, HandlerResult, not_supported};
+use crate::state::refusals::not_supported;
+use crate::{Broker, HandlerResult};
 use skylark_core::ids::Call;
 use skylark_core::time::Now;
 use skylark_core::wire::request::Lite;

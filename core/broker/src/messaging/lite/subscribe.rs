@@ -7,12 +7,13 @@ use core::net::IpAddr;
 
 use super::held_pops::Recipient;
 use super::members::{MemberId, MemberKey, Owner};
-use crate::machine::not_master;
 use crate::state::parked::loads::LoadWaiter;
+use crate::state::refusals::bad_body;
+use crate::state::refusals::not_master;
 use crate::state::tables::group_attributes::{BIND_TOPIC, CLIENT_QUOTA, LiteSettings, Model, WILDCARD};
 use crate::state::tables::offsets::light::Name;
 use crate::state::tables::topics::RETRY;
-use crate::{Broker, HandlerResult, bad_body};
+use crate::{Broker, HandlerResult};
 use skylark_core::auth::{Actions, Principal};
 use skylark_core::ids::{Call, ConnId, QueueOffset};
 use skylark_core::ordered::OrdSet;

@@ -12,7 +12,8 @@ use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_store::Store;
 use skylark_store::consume_queue::TopicKey;
 
-use crate::{Broker, HandlerResult, bad_body};
+use crate::state::refusals::bad_body;
+use crate::{Broker, HandlerResult};
 
 impl<S: Store> Broker<S> {
     /// Locks or unlocks queues, ignoring those that are not on this broker. The response to a lock request lists the

@@ -27,7 +27,8 @@ use skylark_store::Store;
 
 use crate::Broker;
 use crate::state::log::AppendResult;
-use crate::state::put::{Destination, PutError, illegal};
+use crate::state::put::{Destination, PutError};
+use crate::state::refusals::illegal;
 use crate::state::statistics::MessageKind;
 use crate::state::tables::drain_state::lite_moving;
 use crate::state::tables::topics::{DLQ, RETRY};

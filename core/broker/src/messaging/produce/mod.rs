@@ -1,6 +1,7 @@
 //! Handlers that store messages: sends, request-reply messages and recalls.
 
 mod dedup;
+pub mod defaults;
 pub mod light;
 pub mod moving_keys;
 mod priority;

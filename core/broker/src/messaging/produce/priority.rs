@@ -1,6 +1,6 @@
 //! Chooses the queue of a send to a topic of type PRIORITY, in which each write queue is one level.
 
-use crate::state::put::illegal;
+use crate::state::refusals::illegal;
 use skylark_core::record::batch;
 use skylark_core::record::properties::{self, LANE, PRIORITY, SHARDING_KEY};
 use skylark_core::wire::reply::Refusal;

@@ -5,8 +5,9 @@
 //! which `deferred::timer` processes.
 
 use super::dedup::recall_fingerprint;
+use crate::Broker;
 use crate::state::put::PutError;
-use crate::{Broker, not_supported};
+use crate::state::refusals::not_supported;
 use skylark_core::ids::Call;
 use skylark_core::machine::Admission;
 use skylark_core::prelude::*;

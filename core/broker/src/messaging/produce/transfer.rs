@@ -20,7 +20,8 @@ use skylark_store::Store;
 
 use crate::Broker;
 use crate::limits::admission::RECORD_OVERHEAD;
-use crate::state::put::{Destination, TargetTopic, illegal, unavailable};
+use crate::state::put::{Destination, TargetTopic};
+use crate::state::refusals::{illegal, unavailable};
 use crate::state::tables::topics::{READ, plain_config};
 
 /// The time by which [`ARRIVED_AT`] is set ahead, in ms, so that a transfer rarely changes the topic table.

@@ -14,8 +14,8 @@ use skylark_core::wire::request::QueryMessage;
 use skylark_store::index::{IndexResult, keys};
 use skylark_store::{CacheMiss, Store};
 
-use crate::machine::not_master;
 use crate::messaging::query::tag_scan::TagScan;
+use crate::state::refusals::not_master;
 use crate::{Broker, HandlerResult};
 
 /// Maximum number of messages in one response. Java: `maxMsgsNumBatch`.

@@ -9,7 +9,7 @@ use skylark_core::wire::sign;
 use skylark_store::Store;
 
 use crate::Broker;
-use crate::machine::HandlerResult;
+use crate::HandlerResult;
 
 impl<S: Store> Broker<S> {
     pub(crate) fn send_request(&mut self, conn: ConnId, request: &Request<'_>) -> RequestId {

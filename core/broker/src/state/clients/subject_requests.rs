@@ -13,13 +13,25 @@ use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::SendMessage;
 use skylark_store::Store;
 
+use skylark_core::record::properties;
+
 use crate::Broker;
-use crate::machine::subjects::{is_half, revoked};
 use crate::state::parked::pulls::HeldPull;
 use crate::state::source::Source;
 
 /// Ratio of a subject's read quota to its send quota. One sender then cannot keep a user's tabs behind.
 const READ_FACTOR: u64 = 8;
+
+pub fn is_half(send: &SendMessage<'_>) -> bool {
+    properties::get(send.properties, properties::TRAN_MSG).is_some()
+}
+
+pub fn revoked() -> Refusal {
+    Refusal::new(
+        Code::NO_PERMISSION,
+        "the token role has changed, or the subject was disconnected; connect again with a new token",
+    )
+}
 
 impl<S: Store> Broker<S> {
     /// Returns the subject of the connection's token, if it has one.

@@ -8,6 +8,8 @@ pub mod progress;
 pub mod timer;
 pub mod transaction;
 
+use crate::state::put::PutError;
+
 use alloc::borrow::Cow;
 use core::ops::Range;
 
@@ -167,5 +169,35 @@ impl Deferred {
             Pace::Running(_) if !self.needs_rescan => self.due,
             _ => Some(Instant(0)),
         }
+    }
+}
+
+/// The reason that a due message cannot be delivered now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Blocked {
+    /// The broker is waiting for the store to read data or to preallocate log space. Delivery resumes when that
+    /// completes.
+    Completion,
+    /// The store refused the append. Delivery is retried after a backoff.
+    Retry,
+    /// The broker has reached the limit on the messages or bytes that it processes in one run of the delivery loop for
+    /// deferred messages.
+    BudgetSpent,
+}
+
+impl Blocked {
+    /// Returns when to try again, or `None` if a storage completion resumes the work.
+    pub fn resume_at(self, now: Now) -> Option<Instant> {
+        match self {
+            Self::Completion => None,
+            Self::Retry => Some(now.mono.plus_ms(RETRY_MS)),
+            Self::BudgetSpent => Some(now.mono),
+        }
+    }
+}
+
+impl From<PutError> for Blocked {
+    fn from(error: PutError) -> Self {
+        if let PutError::WouldBlock = error { Self::Completion } else { Self::Retry }
     }
 }

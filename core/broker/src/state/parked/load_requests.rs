@@ -11,8 +11,8 @@ use skylark_store::{CacheMiss, Store};
 
 use super::loads::LoadWaiter;
 use super::loads::RecordRange;
-use crate::machine::{Broker, Continuation, HandlerResult};
-use crate::messaging::deferred::deliver::Blocked;
+use crate::state::deferred::Blocked;
+use crate::{Broker, Continuation, HandlerResult};
 
 /// Maximum time that a read waits for a repair, in ms.
 const REPAIR_TIMEOUT_MS: u64 = 30_000;

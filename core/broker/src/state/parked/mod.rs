@@ -11,6 +11,10 @@ use pops::HeldPop;
 use pulls::HeldPull;
 use reads::ParkedReads;
 
+use skylark_core::ids::Call;
+use skylark_core::time::Instant;
+use skylark_core::wire::reply::Reply;
+
 use crate::state::source::Source;
 use skylark_core::ordered::OrdSet;
 use skylark_core::prelude::*;
@@ -41,4 +45,12 @@ impl<F> Default for ParkedRequests<F> {
             commits: Vec::new(),
         }
     }
+}
+
+/// The response to a write. The broker holds it until the data is durable enough, for example flushed or replicated.
+#[derive(Debug)]
+pub struct PendingAck<L> {
+    pub call: Call,
+    pub reply: Reply<L>,
+    pub started_at: Instant,
 }

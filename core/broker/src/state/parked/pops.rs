@@ -42,7 +42,7 @@ pub enum PopStart {
 pub enum Protocol {
     Remoting,
     #[cfg(feature = "grpc")]
-    Grpc(crate::messaging::consume::delivery::ReceiveOptions),
+    Grpc(crate::state::parked::pops::ReceiveOptions),
 }
 
 /// A pop, peek or notification request in owned form, so that it can be suspended and run again.
@@ -144,4 +144,21 @@ impl ParkedReads<HeldPop> {
         }
         woken.into_iter().filter_map(|id| self.take(id)).collect()
     }
+}
+
+/// The parameters of a receive.
+#[cfg(feature = "grpc")]
+#[derive(Clone, Debug)]
+pub struct ReceiveOptions {
+    pub group: String,
+    pub topic: String,
+    pub client: String,
+    pub attempt: Option<String>,
+    pub invisible_ms: u64,
+    pub renew: bool,
+    pub is_worker: bool,
+    pub max: i32,
+    pub poll_ms: i64,
+    /// The tag expression, unless it matches every message.
+    pub tags: Option<String>,
 }

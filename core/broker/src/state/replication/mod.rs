@@ -8,6 +8,7 @@ pub mod part_repair;
 #[cfg(feature = "raft")]
 pub mod raft;
 pub mod scrub;
+pub mod semi_sync;
 pub mod slaves;
 pub mod synced_offsets;
 
@@ -23,7 +24,7 @@ use crate::state::tables::Tables;
 pub struct Replication {
     /// The slaves that replicate from this broker.
     pub slaves: Slaves,
-    pub semi_sync: crate::commit::semi_sync::SemiSync,
+    pub semi_sync: crate::state::replication::semi_sync::SemiSync,
     /// The link to the master, if this broker is a slave.
     pub master: Option<MasterLink>,
     pub mirror: mirror::Mirror,

@@ -6,9 +6,23 @@ pub mod raft;
 use skylark_core::config::Role;
 use skylark_store::Store;
 
+use skylark_core::ids::LogPos;
+
 use crate::Broker;
-use crate::machine::Status;
 use crate::state::log::Watermark;
+
+/// A snapshot of a broker's role and log positions, for in-process monitoring.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Status {
+    /// One of `SEMI_SYNC_MASTER`, `ASYNC_MASTER`, `SYNC_MASTER`, `SLAVE`, `LEADER` or `FOLLOWER`.
+    pub role: &'static str,
+    /// End of the log.
+    pub end: LogPos,
+    /// Position below which the log survives a power failure.
+    pub flushed: LogPos,
+    /// Position below which messages are visible to consumers.
+    pub visible: LogPos,
+}
 
 impl<S: Store> Broker<S> {
     /// Returns whether this broker is a slave or Raft follower, which appends only replicated data.

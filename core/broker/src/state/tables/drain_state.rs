@@ -15,7 +15,7 @@ use skylark_store::Store;
 
 use super::topics::{AUTO_CREATE, DLQ, RETRY};
 use crate::Broker;
-use crate::state::put::unavailable;
+use crate::state::refusals::unavailable;
 
 pub(crate) const STATE: &str = "state";
 pub(crate) const SEALED_AT: &str = "sealedAt";

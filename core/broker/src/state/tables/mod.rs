@@ -1,7 +1,7 @@
 //! The broker's metadata tables: topics, consumer groups, consumer offsets, request modes, deleted topics, users
 //! and edges. Each table is persisted as a whole file.
 //!
-//! The tables are independent of each other. `crate::upkeep::persist` decides when to write them.
+//! The tables are independent of each other. `upkeep::persist` decides when to write them.
 
 pub mod change_set;
 pub mod deleted;

@@ -13,8 +13,8 @@ mod metrics;
 
 use contacts::{Contact, Contacts, SILENCE_MS, health_of};
 
-use crate::machine::not_master;
 use crate::state::history::events::EventKind;
+use crate::state::refusals::not_master;
 use crate::{Broker, HandlerResult};
 use skylark_core::auth::Principal;
 use skylark_core::ids::{Call, ConnId};
@@ -187,7 +187,7 @@ impl<S: Store> Broker<S> {
             let known = self.tables.edges.rows.iter().filter(|(_, edge)| edge.health.is_connected());
             self.edges.unsaved.extend(known.map(|(id, _)| id.clone()));
         }
-        if self.log.disk_full_state().is_none() && !(self.is_raft_node() && self.retention.is_refusing) {
+        if self.log.disk_full_state().is_none() && !(self.is_raft_node() && self.limits.is_refusing) {
             self.save_edges();
         } else if !self.edges.unsaved.is_empty() {
             self.edges.schedule_sweep(self.now.mono);

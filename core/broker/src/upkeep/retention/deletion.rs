@@ -89,7 +89,7 @@ impl<S: Store> Broker<S> {
         if self.retention.erasure.closing.is_some() {
             self.close_segment(now);
         }
-        if !self.retention.backlogs.is_started {
+        if !self.limits.backlogs.is_started {
             self.start_first_measurement();
         }
         if self.log.planned_deletion().is_some() || self.retention.run.is_some() {
@@ -112,7 +112,7 @@ impl<S: Store> Broker<S> {
             }
         }
         loop {
-            let mut run = if let Some(run) = self.retention.run.take() {
+            let mut run = if let Some(run) = self.replace_run(None) {
                 run
             } else {
                 (self.retention.deadline, self.retention.awaited) = (None, None);
@@ -135,7 +135,7 @@ impl<S: Store> Broker<S> {
                 Next::End => continue,
             };
             run.stage = stage;
-            self.retention.run = Some(run);
+            self.replace_run(Some(run));
             if must_wait {
                 break;
             }
@@ -144,6 +144,12 @@ impl<S: Store> Broker<S> {
         if was_waiting && self.log.planned_deletion().is_none() {
             self.log.measure_disk_usage();
         }
+    }
+
+    /// Replaces the paused run, and tells the lower floors about its progress.
+    pub(super) fn replace_run(&mut self, run: Option<Box<Run>>) -> Option<Box<Run>> {
+        self.limits.run = run.as_deref().map(Run::progress).unwrap_or_default();
+        mem::replace(&mut self.retention.run, run)
     }
 
     fn run_stage(&mut self, now: Now, run: &mut Run) -> Next {
@@ -286,20 +292,20 @@ impl<S: Store> Broker<S> {
 
     /// Records the result of a scan, and moves on to the deletion.
     fn finish_scan(&mut self, now: Now, run: &mut Run) -> Next {
-        let mut counts = mem::take(&mut self.retention.counts.topics);
+        let mut counts = mem::take(&mut self.limits.counts.topics);
         counts.retain(|topic, _| topic.is_empty() || !self.holders(topic).is_empty());
-        let state = &mut self.retention;
+        let state = &mut self.limits;
         (state.counts.topics, state.floors) = (counts, mem::take(&mut run.floors));
         (state.blocker, run.waiting_since) = (run.blocker.take().filter(|_| run.limit < run.plan.needed()), None);
         (state.obstacles, state.obstacles_end) = (mem::take(&mut run.obstacles), run.plan.for_cap);
-        let is_full = self.retention.blocker.as_ref().is_some_and(|blocker| self.stops_producers(blocker));
-        if !is_full && mem::take(&mut self.retention.is_refusing) {
+        let is_full = self.limits.blocker.as_ref().is_some_and(|blocker| self.stops_producers(blocker));
+        if !is_full && mem::take(&mut self.limits.is_refusing) {
             self.history.events.push(now.wall, EventKind::LogAvailable, "", "");
             self.out.push_back(Output::Event(ServerEvent::LogRecovered));
         }
-        let mut paused = mem::take(&mut self.retention.paused);
+        let mut paused = mem::take(&mut self.limits.paused);
         paused.retain(|topic, name| self.obstacle_of(BridgeSend { name, topic }).is_some());
-        self.retention.paused = paused;
+        self.limits.paused = paused;
         if run.limit > run.old_end && self.log.end() == run.old_end {
             self.log.end_newest_segment();
         } else {
@@ -352,7 +358,7 @@ impl<S: Store> Broker<S> {
 
     /// Returns the position of the oldest record that a run would delete although its copy may not be durable.
     fn undurable_copy(&self, run: &Run) -> Option<LogPos> {
-        let (source, end) = self.retention.copied?;
+        let (source, end) = self.limits.copied?;
         (source < run.limit && end > self.durable_offset() && !self.is_slave()).then_some(source)
     }
 
@@ -362,7 +368,7 @@ impl<S: Store> Broker<S> {
             return Next::End;
         }
         (run.limit, self.retention.deadline, self.retention.awaited) = (new_start, None, None);
-        let is_held = self.retention.blocker.as_ref().is_some_and(|blocker| !blocker.is_released);
+        let is_held = self.limits.blocker.as_ref().is_some_and(|blocker| !blocker.is_released);
         let is_for_bridge = run.reason() == Reason::Cap && self.config.max_log_bytes == 0;
         self.log.delete_planned(now, new_start, if is_for_bridge { Reason::Forced } else { run.reason() }, is_held);
         if run.is_partial && new_start > run.old_start {
@@ -430,8 +436,8 @@ impl<S: Store> Broker<S> {
         }
         let is_event_due = self.retention.next_drop_event <= now.mono;
         for (topic, messages) in held.into_iter().filter(|(_, messages)| *messages > 0) {
-            self.retention.counts.dropped += messages;
-            self.retention.counts.topics.entry(topic.clone()).or_default().dropped += messages;
+            self.limits.counts.dropped += messages;
+            self.limits.counts.topics.entry(topic.clone()).or_default().dropped += messages;
             if is_event_due {
                 self.retention.next_drop_event = now.mono.plus_ms(DROP_EVENT_INTERVAL_MS);
                 self.history.events.push(now.wall, EventKind::MessagesDropped, &topic, "");

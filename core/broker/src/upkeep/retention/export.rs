@@ -18,8 +18,8 @@ const EXPORT_BYTES: usize = 1 << 20;
 impl<S: Store> Broker<S> {
     /// Records the positions of the readers that wait for messages.
     pub(crate) fn update_read_ends(&mut self) {
-        let is_first = self.retention.read_ends.is_none();
-        self.retention.read_ends.get_or_insert_default();
+        let is_first = self.limits.read_ends.is_none();
+        self.limits.read_ends.get_or_insert_default();
         let pulls = self.parked.pulls.take_selected(None, &|pull| {
             matches!(pull.source, Source::Queue(..)) && (is_first || pull.group == READER_GROUP)
         });

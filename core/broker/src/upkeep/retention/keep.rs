@@ -127,7 +127,7 @@ impl<S: Store> Broker<S> {
         let is_keeping = self.tables.topics.has_retentions() || !self.log.kept().is_empty();
         // A deferred message releases its segment only with an append.
         let is_needed =
-            is_keeping && self.log.size() > self.log.segment_size() && !self.retention.is_waiting_for_deferred();
+            is_keeping && self.log.size() > self.log.segment_size() && !self.limits.is_waiting_for_deferred();
         self.log.disk_space()[0].filter(|_| is_needed).map_or(0, |disk| self.log.segment_size().min(disk.total / 10))
     }
 

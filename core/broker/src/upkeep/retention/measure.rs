@@ -43,15 +43,15 @@ impl<S: Store> Broker<S> {
         if self.is_slave() || self.retention.run.is_some() || is_large && self.log.is_counting_sizes() {
             return;
         }
-        self.retention.backlogs.is_started = true;
+        self.limits.backlogs.is_started = true;
         if is_large {
             let run = self.new_run(PlannedDeletion::NONE);
-            self.retention.run = Some(Run { is_measuring: true, is_dry: true, ..run }.into());
+            self.replace_run(Some(Run { is_measuring: true, is_dry: true, ..run }.into()));
         }
     }
 
     pub(super) fn is_measurement_due(&self) -> bool {
-        let backlogs = &self.retention.backlogs;
+        let backlogs = &self.limits.backlogs;
         !backlogs.listed.is_empty() || backlogs.measured_at.is_none_or(|at| self.now.mono.ms_since(at) >= INTERVAL_MS)
     }
 
@@ -93,7 +93,7 @@ impl<S: Store> Broker<S> {
                 listed.insert(topic, backlog);
             }
         }
-        let backlogs = &mut self.retention.backlogs;
+        let backlogs = &mut self.limits.backlogs;
         if backlogs.is_reported && !listed.values().any(TopicBacklog::is_nearly_full) {
             backlogs.is_reported = false;
             self.history.events.push(self.now.wall, EventKind::LogAvailable, "", "");
@@ -135,7 +135,7 @@ impl<S: Store> Broker<S> {
             Ok(slice) => Some(Record::parse(slice?.as_ref()).ok()?.0.stored_at),
             Err(missing) => {
                 self.load_ahead(missing);
-                self.retention.backlogs.listed.get(&message.claim.topic)?.since
+                self.limits.backlogs.listed.get(&message.claim.topic)?.since
             }
         }
     }

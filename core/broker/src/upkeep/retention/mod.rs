@@ -48,7 +48,7 @@ use skylark_core::wire::body::losses::Loss;
 use skylark_store::CacheMiss;
 use skylark_store::consume_queue::TopicKey;
 
-use crate::limits::state::{Backlogs, Blocker, Claim, HoldCounts, Obstacle, Resolved};
+use crate::limits::state::{Blocker, Claim, Obstacle, RunProgress};
 use crate::state::log::PlannedDeletion;
 use crate::state::source::Source;
 
@@ -117,6 +117,16 @@ struct Run {
 }
 
 impl Run {
+    fn progress(&self) -> RunProgress {
+        let uncounted_end = match self.stage {
+            Stage::Copying(_) | Stage::Deleting { has_started: false } if !self.has_drops => LogPos(0),
+            Stage::Copying(_) | Stage::Deleting { has_started: false } => self.limit.min(self.old_start),
+            Stage::Deleting { .. } | Stage::Counting(_) => self.limit,
+            _ => LogPos(0),
+        };
+        RunProgress { is_waiting: self.waiting_since.is_some(), awaits_delivery: self.awaits_delivery, uncounted_end }
+    }
+
     fn reason(&self) -> Reason {
         if self.limit > self.old_start || !self.has_drops {
             self.plan.reason(self.limit)
@@ -162,7 +172,7 @@ struct Tally {
     held: OrdMap<Source, (u64, usize)>,
 }
 
-/// The current retention run, and the results of the previous ones.
+/// The current retention run, and what the next one continues from. `limits::state` has the results.
 #[derive(Debug, Default)]
 pub struct RetentionState {
     run: Option<Box<Run>>,
@@ -177,86 +187,17 @@ pub struct RetentionState {
     timer_end: QueueOffset,
     /// An offset in the timer topic below which every message is enqueued or is the copy of a due one.
     due_copies_end: QueueOffset,
-    /// The oldest record with a copy that may not be durable, and the end of the newest copy.
-    copied: Option<(LogPos, LogPos)>,
     /// The log position at which the current pass of carrying messages forward began, and the bytes that it has carried.
     carried: (LogPos, u64),
-    /// The position of the oldest held message as of the last retention run, by group.
-    floors: OrdMap<String, LogPos>,
-    pub blocker: Option<Blocker>,
-    /// The last run's [`Run::obstacles`], and the position up to which it searched for them.
-    pub obstacles: Vec<Obstacle>,
-    pub obstacles_end: LogPos,
-    /// The name of the latest bridge that an obstacle has paused, by the topic of its send.
-    pub paused: OrdMap<String, String>,
-    /// Whether the broker refuses producers' sends because of `blocker`.
-    pub is_refusing: bool,
-    /// The size of the log at startup, which exceeds `maxLogBytes` if that limit was lowered.
-    pub initial_size: u64,
     /// The space that was missing for the latest copy. It doubles with each further failure.
     missing_bytes: u64,
     free_at_failure: u64,
     /// The earliest time at which dropped messages are added to the history again.
     next_drop_event: Instant,
-    /// The highest offset at which each queue was pulled, from the first send of a bridge on.
-    pub read_ends: Option<OrdMap<(TopicKey, u32), QueueOffset>>,
-    pub counts: HoldCounts,
-    pub backlogs: Backlogs,
-    pub resolved: Resolved,
 }
 
 impl RetentionState {
-    /// Creates the state for a log of `size` bytes that starts at `start`.
-    pub fn new(start: LogPos, size: u64, max_log_bytes: u64) -> Self {
-        // Without a size limit, the first measurement waits for the first scheduled run.
-        let valid_until = if max_log_bytes > 0 { start.plus(max_log_bytes / 2) } else { LogPos(u64::MAX) };
-        Self { initial_size: size, backlogs: Backlogs { valid_until, ..Backlogs::default() }, ..Self::default() }
-    }
-
-    /// Returns whether a deferred message keeps retention from freeing space. Transactions may then end above the disk
-    /// usage threshold.
-    pub fn is_waiting_for_deferred(&self) -> bool {
-        self.is_blocked_by_deferred() || self.run.as_ref().is_some_and(|run| run.waiting_since.is_some())
-    }
-
     pub fn is_changing_parts(&self) -> bool {
         self.run.as_ref().is_some_and(|run| !run.is_mirrored)
-    }
-
-    /// Returns whether the current run waits for the delivery of a message that it cannot carry.
-    pub fn awaits_delivery(&self) -> bool {
-        self.run.as_ref().is_some_and(|run| run.awaits_delivery)
-    }
-
-    /// Returns whether the current run deletes the record at `at`, and has yet to count its loss.
-    pub fn is_loss_uncounted(&self, at: LogPos) -> bool {
-        self.run.as_ref().filter(|run| at < run.limit).is_some_and(|run| match run.stage {
-            Stage::Copying(_) | Stage::Deleting { has_started: false } => run.has_drops && at < run.old_start,
-            Stage::Deleting { .. } | Stage::Counting(_) => true,
-            _ => false,
-        })
-    }
-
-    pub fn is_blocked_by_deferred(&self) -> bool {
-        self.blocker.as_ref().is_some_and(|blocker| blocker.queue.is_none())
-    }
-
-    /// Records that the record at `source` has a copy that ends at `end`. The record stays until the copy is durable.
-    pub fn on_copied(&mut self, source: LogPos, end: LogPos, durable: LogPos) {
-        let earlier = self.copied.filter(|(_, end)| *end > durable);
-        self.copied = Some((earlier.map_or(source, |(oldest, _)| oldest.min(source)), end));
-    }
-
-    /// Records a pull at `offset`, which shows the progress of readers that commit no offsets.
-    pub fn on_pull(&mut self, source: &Source, offset: QueueOffset) {
-        if let (Some(ends), Source::Queue(topic, id)) = (&mut self.read_ends, source) {
-            let end = ends.entry((*topic, *id)).or_default();
-            *end = offset.max(*end);
-        }
-    }
-
-    /// Returns the position of a group's oldest held message as of the last retention run.
-    pub fn floor(&self, group: &str) -> Option<LogPos> {
-        self.floors.get(group).copied()
     }
 }

@@ -175,7 +175,7 @@ impl<S: Store> Broker<S> {
         if run.is_measuring && !is_counting {
             self.measure_backlogs(run);
         } else if run.is_measuring {
-            self.retention.backlogs.valid_until = self.log.end().plus(MIN_GROWTH_BYTES);
+            self.limits.backlogs.valid_until = self.log.end().plus(MIN_GROWTH_BYTES);
         }
         if !has_claims || run.is_dry {
             run.shares.clear();

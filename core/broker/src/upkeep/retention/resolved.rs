@@ -16,16 +16,14 @@ impl<S: Store> Broker<S> {
     pub(super) fn read_resend_log(&mut self) -> Result<(), Pause> {
         let Some(key) = self.log.queues().topic_key(RESEND_LOG) else { return Ok(()) };
         let mut budget = Budget::new();
-        while let (offset, Some(unit)) =
-            self.first_retained_from(&Source::Queue(key, 0), self.retention.resolved.next)?
-        {
+        while let (offset, Some(unit)) = self.first_retained_from(&Source::Queue(key, 0), self.limits.resolved.next)? {
             budget.spend(1 + unit.size as usize / 256)?;
             let slice = if unit.size > 0 { self.log.record_at(unit.at)? } else { None };
             let entry = slice.and_then(|slice| parse_entry(Record::parse(slice.as_ref()).ok()?.0.body));
             if let Some((group, numbers)) = entry
                 && let [queue_id, bounds @ ..] = &numbers[..]
             {
-                let ranges = self.retention.resolved.ranges.entry((group, *queue_id as u32)).or_default();
+                let ranges = self.limits.resolved.ranges.entry((group, *queue_id as u32)).or_default();
                 for &[start, end] in bounds.as_chunks().0 {
                     // Most entries continue an earlier range.
                     let earlier = ranges.range(..=start).next_back().filter(|(_, earlier_end)| **earlier_end >= start);
@@ -33,7 +31,7 @@ impl<S: Store> Broker<S> {
                     *known_end = end.max(*known_end);
                 }
             }
-            self.retention.resolved.next = offset + 1;
+            self.limits.resolved.next = offset + 1;
         }
         Ok(())
     }

@@ -2,11 +2,11 @@
 
 use alloc::sync::Arc;
 
-use crate::machine::not_master;
 use crate::messaging::consume::receipt::{Receipt, Source};
 use crate::messaging::consume::scan::ScanLimits;
 use crate::state::clients::filter::Filter;
 use crate::state::failure::Failure;
+use crate::state::refusals::not_master;
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::Call;
 use skylark_core::prelude::*;

@@ -16,7 +16,7 @@ mod dead_letter;
 mod receive;
 mod renewal;
 
-pub use receive::ReceiveOptions;
+use crate::state::parked::pops::ReceiveOptions;
 use renewal::Renewals;
 
 use super::receipt::{Change, Receipt, Source};

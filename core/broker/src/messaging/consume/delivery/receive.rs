@@ -3,6 +3,7 @@
 use crate::messaging::consume::pop_requests::{PopRequest, check_pop_limits};
 use crate::messaging::consume::scan::PullBatch;
 use crate::state::clients::filter::{Filter, FilterText, split_tags};
+use crate::state::parked::pops::ReceiveOptions;
 use crate::state::parked::pops::{HeldPop, PopKind, PopStart, Protocol};
 use crate::state::tables::group_attributes::bound_topic;
 use crate::state::tables::offsets::in_flight::GroupQueue;
@@ -28,22 +29,6 @@ const MAX_CLIENT_ID_LEN: usize = 255;
 const MAX_TAG_EXPRESSION_LEN: usize = 32 << 10;
 /// Maximum number of (topic, group) pairs that the broker warns about.
 const MAX_WARNINGS: usize = 4096;
-
-/// The parameters of a receive.
-#[derive(Clone, Debug)]
-pub struct ReceiveOptions {
-    pub group: String,
-    pub topic: String,
-    pub client: String,
-    pub attempt: Option<String>,
-    pub invisible_ms: u64,
-    pub renew: bool,
-    pub is_worker: bool,
-    pub max: i32,
-    pub poll_ms: i64,
-    /// The tag expression, unless it matches every message.
-    pub tags: Option<String>,
-}
 
 impl ReceiveOptions {
     /// Returns whether a record has a subscribed tag. The scan has only compared hashes, which can collide.

@@ -4,9 +4,9 @@
 //! A returned message counts as a failed attempt only if the session ended without notice, because the message itself may
 //! have crashed the consumer.
 
-use super::ReceiveOptions;
 use crate::Broker;
 use crate::messaging::consume::receipt::{Change, Receipt};
+use crate::state::parked::pops::ReceiveOptions;
 use skylark_core::ids::{Call, ConnId};
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::prelude::*;

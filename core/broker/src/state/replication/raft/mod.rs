@@ -2,6 +2,7 @@
 //! that are `pending` on the leader.
 
 pub mod change;
+pub mod identity;
 pub mod keys;
 pub mod node;
 pub mod peers;

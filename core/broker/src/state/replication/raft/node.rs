@@ -20,15 +20,15 @@ use skylark_core::wire::body::{LogKey, RaftMember, RaftMeta};
 use skylark_store::CacheMiss;
 use skylark_store::recovery::RecoveryReport;
 
+use skylark_core::wire::body::raft_health::MemberState;
+
+use super::identity::Identity;
 use super::peers::{Peer, PeerMessage, Peers};
 use super::pending::LeaderState;
+use super::storage::is_inherited;
 use super::storage::{EntryMeta, RaftStorage, conf_state_of, decode_conf_change};
 use super::table_sync::TableSync;
 use crate::state::raft_frame::{NodeStatus, RaftEnvelope, RaftPayload, TableMessage};
-use crate::upkeep::replication::raft::generation::is_inherited;
-use crate::upkeep::replication::raft::health::LoggedStatus;
-use crate::upkeep::replication::raft::identity::Identity;
-use crate::upkeep::replication::raft::lost_log::LogCheck;
 
 pub const TICK_MS: u64 = 100;
 /// Interval between leader heartbeats, in ticks.
@@ -431,6 +431,10 @@ impl RaftNode {
         }
     }
 
+    pub fn needs_snapshot(&self) -> bool {
+        self.meta.lacks_tables || self.meta.tables_outdated
+    }
+
     /// Returns whether this node is still catching up: it lacks log entries that it once had, or has not synchronized
     /// its metadata tables.
     pub fn is_lagging(&self) -> bool {
@@ -715,4 +719,21 @@ impl RaftNode {
             members,
         }
     }
+}
+
+/// The parts of a group's health whose change is logged.
+#[derive(Debug, PartialEq, Eq)]
+pub struct LoggedStatus {
+    /// The leader and its term.
+    pub leader: Option<(String, u64)>,
+    pub states: Vec<(String, MemberState)>,
+}
+
+/// The check for lost entries, which runs once after each restart.
+pub enum LogCheck {
+    Pending {
+        has_lost_tail: bool,
+    },
+    /// Holds the status of each peer that has responded, while the node does not know what it has lost.
+    Done(OrdMap<u64, NodeStatus>),
 }

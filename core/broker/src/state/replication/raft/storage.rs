@@ -191,6 +191,18 @@ pub fn conf_state_of(members: &[skylark_core::wire::body::RaftMember]) -> ConfSt
     (ids(false), ids(true)).into()
 }
 
+/// Log space reserved for an entry marker (the record that ends a Raft entry), in bytes, excluding the metadata changes
+/// that the marker carries.
+pub const ENTRY_MARKER_BYTES: usize = 1024;
+
+/// Number of terms in a generation. A group that held an election every second would use them up in 31 years.
+pub const GENERATION_TERMS: u64 = 1_000_000_000;
+
+/// Returns whether a node in `term` inherited `entry` from an earlier Raft group.
+pub fn is_inherited(entry: &Entry, term: u64) -> bool {
+    entry.term / GENERATION_TERMS < term / GENERATION_TERMS
+}
+
 #[cfg(test)]
 mod tests {
     use raft::eraftpb::ConfChangeSingle;

@@ -6,9 +6,9 @@
 use alloc::collections::VecDeque;
 
 use crate::Broker;
-use crate::machine::PendingAck;
 use crate::state::clients::locks::QueueLocks;
 use crate::state::log::Log;
+use crate::state::parked::PendingAck;
 use crate::state::replication::mirror::Mirror;
 use crate::state::replication::raft::node::{NodeState, RaftNode};
 use skylark_core::backend::table_writer::TableWriter;

@@ -6,10 +6,10 @@ use skylark_core::planted::{Bug, planted};
 use skylark_core::time::{Instant, Now};
 use skylark_store::Store;
 
-use super::entries::ENTRY_MARKER_BYTES;
 use crate::Broker;
 use crate::state::log::{Watermark, WatermarkSet};
 use crate::state::replication::raft::node::{NodeState, TICK_MS};
+use crate::state::replication::raft::storage::ENTRY_MARKER_BYTES;
 
 impl<S: Store> Broker<S> {
     /// Starts the broker as a Raft follower, on which only committed messages are visible. Does nothing without Raft.

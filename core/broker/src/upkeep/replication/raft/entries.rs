@@ -21,6 +21,7 @@ use super::context::RaftContext;
 use crate::state::log::{AppendError, ReplicaAppendError, Watermark};
 use crate::state::raft_frame::RaftPayload;
 use crate::state::replication::raft::node::{LOST_COMMITS, NodeState, ReadyOutcome};
+use crate::state::replication::raft::storage::ENTRY_MARKER_BYTES;
 use crate::state::replication::raft::storage::{EntryMeta, RaftStorage};
 use skylark_core::ids::LogPos;
 use skylark_core::machine::Admission;
@@ -31,10 +32,6 @@ use skylark_core::record::raft_marker::{EntryMarker, EntryPayload, RAFT_TOPIC};
 use skylark_core::record::{FILLER_MAGIC, NewRecord};
 use skylark_store::commit_log::FILLER_LEN;
 use skylark_store::{Store, Table};
-
-/// Log space reserved for an entry marker (the record that ends a Raft entry), in bytes, excluding the metadata changes
-/// that the marker carries.
-pub(crate) const ENTRY_MARKER_BYTES: usize = 1024;
 
 impl<S: Store> RaftContext<'_, S> {
     /// Handles one Raft `Ready`. Returns the newly committed entries with table changes, or `None` if there was no `Ready` or

@@ -18,11 +18,12 @@ use skylark_store::{Store, Table};
 use super::metadata::not_committed;
 use crate::state::log::Watermark;
 use crate::state::raft_frame::{RaftPayload, TableMessage};
+use crate::state::refusals::not_supported;
 use crate::state::replication::raft::keys;
 use crate::state::replication::raft::node::ForwardedRequest;
 use crate::state::replication::raft::peers::PeerMessage;
 use crate::state::replication::raft::pending::Row;
-use crate::{Broker, HandlerResult, not_supported};
+use crate::{Broker, HandlerResult};
 
 /// Maximum number of forwarded requests that wait on one follower.
 const MAX_FORWARDED: usize = 1024;

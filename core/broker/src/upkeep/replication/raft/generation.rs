@@ -9,17 +9,10 @@ use raft::eraftpb::Entry;
 
 use super::context::RaftContext;
 use crate::state::log::Watermark;
+use crate::state::replication::raft::storage::GENERATION_TERMS;
 use skylark_core::ids::LogPos;
 use skylark_core::record::raft_marker::RAFT_TOPIC;
 use skylark_store::{Store, Table};
-
-/// Number of terms in a generation. A group that held an election every second would use them up in 31 years.
-const GENERATION_TERMS: u64 = 1_000_000_000;
-
-/// Returns whether a node in `term` inherited `entry` from an earlier Raft group.
-pub fn is_inherited(entry: &Entry, term: u64) -> bool {
-    entry.term / GENERATION_TERMS < term / GENERATION_TERMS
-}
 
 impl<S: Store> RaftContext<'_, S> {
     /// Starts the next generation if this node is bootstrapping a group on an inherited log. Returns `false` while Raft

@@ -8,15 +8,8 @@ use skylark_core::wire::body::raft_health::{MemberHealth, MemberState, RaftHealt
 use skylark_store::Store;
 
 use crate::Broker;
+use crate::state::replication::raft::node::LoggedStatus;
 use crate::state::replication::raft::node::{NodeState, RaftNode};
-
-/// The parts of a group's health whose change is logged.
-#[derive(Debug, PartialEq, Eq)]
-pub struct LoggedStatus {
-    /// The leader and its term.
-    leader: Option<(String, u64)>,
-    states: Vec<(String, MemberState)>,
-}
 
 impl RaftNode {
     /// Returns whether this node runs Raft with a complete log, so that it can help to form a quorum.

@@ -13,11 +13,9 @@
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, MessageType};
 use skylark_core::config::raft::member_name;
 use skylark_core::ids::ConnId;
-use skylark_core::ordered::OrdMap;
 use skylark_core::output::Output;
 use skylark_core::prelude::*;
 use skylark_core::time::Instant;
-use skylark_core::wire::body::RaftMeta;
 use skylark_store::{Store, Table};
 
 use super::context::RaftContext;
@@ -34,34 +32,6 @@ const REMOVED: &str = "this node was removed from its Raft group and does not se
                        with addMember and restart it with an empty store directory";
 const MISMATCHED: &str = "this node does not serve clients, because its store or settings do not match those of most \
                           nodes in dLegerPeers; see the rejected Raft connections in the broker's log";
-
-/// The state with which a node decides who belongs to its Raft group.
-#[derive(Debug, Default)]
-pub struct Identity {
-    pub broker_name: String,
-    pub segment_size: u64,
-    /// The ID that this node proposes if its group has none. Never 0.
-    pub candidate_id: u64,
-    /// The recent reasons for rejecting a connection, each with the peer's id (0 if unknown) and its latest time.
-    rejections: OrdMap<String, (u64, Instant)>,
-    /// Whether a leader has reported that this node is not a member, and no leader has contacted the node since.
-    is_removed: bool,
-    /// Why this node must not serve clients, if it does not belong to its group.
-    pub exclusion: Option<&'static str>,
-}
-
-impl Identity {
-    pub fn new(seed: u64) -> Self {
-        // Scramble the seed, because the ID is public and the broker derives other values from the seed.
-        Self { candidate_id: (seed ^ (seed >> 31)).wrapping_mul(0xBF58_476D_1CE4_E5B9).max(1), ..Self::default() }
-    }
-
-    /// Returns the origin of the frames that node `id` sends.
-    pub fn origin<'a>(&'a self, meta: &'a RaftMeta, id: u64, address: &'a str) -> Origin<'a> {
-        let (broker_name, segment_size) = (&*self.broker_name, self.segment_size);
-        Origin { id, group: &meta.group, group_id: meta.group_id, broker_name, segment_size, address }
-    }
-}
 
 impl RaftNode {
     /// Returns why the sender of a frame cannot be in this node's Raft group, or `None` if it can.
@@ -102,15 +72,6 @@ impl RaftNode {
             context: self.identity.candidate_id.to_be_bytes().into(),
             ..ConfChangeV2::default()
         })
-    }
-
-    /// Takes the group's ID from the first of the committed `changes` that proposes one, unless the node has an ID.
-    pub(super) fn apply_group_id(&mut self, changes: &[ConfChangeV2]) {
-        let mut proposals = changes.iter().filter(|change| change.changes.iter().any(|single| single.node_id == 0));
-        let id = proposals.find_map(|change| change.context.first_chunk());
-        if let Some(id) = id.filter(|_| self.meta.group_id == 0) {
-            self.meta.group_id = u64::from_be_bytes(*id);
-        }
     }
 
     /// Returns the response to a `Ping` from a node that is not a member. Only a serving leader responds, because other

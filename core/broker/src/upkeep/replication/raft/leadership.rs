@@ -14,8 +14,8 @@ use skylark_store::{Store, Table};
 
 use super::metadata::not_committed;
 use crate::Broker;
-use crate::machine::not_master;
 use crate::state::deferred::transaction::Transactions;
+use crate::state::refusals::not_master;
 use crate::state::replication::raft::pending::LeaderState;
 use crate::state::replication::raft::table_sync::TableSync;
 

@@ -7,6 +7,7 @@
 
 use super::context::RaftContext;
 use crate::state::raft_frame::{NodeStatus, RaftPayload};
+use crate::state::replication::raft::node::LogCheck;
 use crate::state::replication::raft::storage::RaftStorage;
 use skylark_core::backend::table_writer::Version;
 use skylark_core::ordered::OrdMap;
@@ -19,15 +20,6 @@ const RECORD_INTERVAL_MS: u64 = 1000;
 /// The same in a browser. The log and `replica.json` share one transactional database there, whose header records the
 /// end of the log, so recovery reports a lost tail as corrupt.
 const BROWSER_RECORD_INTERVAL_MS: u64 = 30_000;
-
-/// The check for lost entries, which runs once after each restart.
-pub enum LogCheck {
-    Pending {
-        has_lost_tail: bool,
-    },
-    /// Holds the status of each peer that has responded, while the node does not know what it has lost.
-    Done(OrdMap<u64, NodeStatus>),
-}
 
 impl<S: Store> RaftContext<'_, S> {
     /// Checks for lost entries. `newest` is the term and index of the last entry in the recovered log.

@@ -15,9 +15,9 @@ use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_store::Store;
 
 use super::context::RaftContext;
-use super::entries::ENTRY_MARKER_BYTES;
 use crate::state::replication::raft::node::RaftNode;
 use crate::state::replication::raft::peers::Peer;
+use crate::state::replication::raft::storage::ENTRY_MARKER_BYTES;
 use crate::{Broker, HandlerResult};
 
 /// Maximum lag, in entries, at which a node counts as caught up. A learner within this lag is promoted to voter.
@@ -167,33 +167,6 @@ impl<S: Store> Broker<S> {
 }
 
 impl RaftNode {
-    /// Rebuilds the member list from Raft's current configuration. `changes` are the membership changes that were just
-    /// applied, and supply the addresses of new members. Returns `false` if `changes` is empty or the node is not
-    /// running.
-    pub fn apply_member_changes(&mut self, changes: &[ConfChangeV2]) -> bool {
-        let Some(state) = self.entries().map(|entries| entries.state.conf_state.clone()) else { return false };
-        if changes.is_empty() {
-            return false;
-        }
-        self.apply_group_id(changes);
-        let address = |id: u64| {
-            let proposed = changes.iter().rev().find(|change| change.changes.iter().any(|single| single.node_id == id));
-            let proposed =
-                proposed.and_then(|change| core::str::from_utf8(&change.context).ok()).filter(|text| !text.is_empty());
-            let existing = self.meta.members.iter().find(|member| member.id == id).map(|member| &*member.address);
-            proposed.or(existing).unwrap_or_default().into()
-        };
-        let to_members = |ids: &[u64], is_learner| -> Vec<RaftMember> {
-            ids.iter().map(|id| RaftMember { id: *id, is_learner, address: address(*id) }).collect()
-        };
-        let mut members = to_members(&state.voters, false);
-        members.extend(to_members(&state.learners, true));
-        skylark_core::sorted::sort_by(&mut members, |a, b| a.id.cmp(&b.id));
-        self.peers.set(&members, self.id, self.tick_at);
-        (self.meta.members, self.joining_peer) = (members, None);
-        true
-    }
-
     /// Checks that a majority of the remaining voters would be available after the node `removed` is removed. Returns
     /// `None` if so, and otherwise one of the unavailable voters.
     fn voter_blocking_removal(&self, removed: u64) -> Option<u64> {

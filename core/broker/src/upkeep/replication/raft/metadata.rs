@@ -12,12 +12,12 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;
 use skylark_store::{Store, Table};
 
-use super::entries::ENTRY_MARKER_BYTES;
 use crate::Broker;
-use crate::machine::PendingAck;
 use crate::state::log::{Watermark, WatermarkSet};
+use crate::state::parked::PendingAck;
 use crate::state::replication::raft::change::Change;
 use crate::state::replication::raft::pending::Row;
+use crate::state::replication::raft::storage::ENTRY_MARKER_BYTES;
 
 /// Size in bytes at which the payload of an entry takes no more changes.
 const FULL_PAYLOAD_BYTES: usize = 256 << 10;

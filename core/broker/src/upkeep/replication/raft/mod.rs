@@ -11,7 +11,7 @@ mod context;
 pub mod drive;
 pub mod entries;
 pub mod forward;
-pub mod generation;
+mod generation;
 pub mod health;
 mod history;
 pub mod identity;

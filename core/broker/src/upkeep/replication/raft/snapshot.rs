@@ -34,10 +34,6 @@ use crate::upkeep::persist::REPLICATED_TABLES;
 const REQUEST_INTERVAL_MS: u64 = 1000;
 
 impl RaftNode {
-    pub fn needs_snapshot(&self) -> bool {
-        self.meta.lacks_tables || self.meta.tables_outdated
-    }
-
     /// Returns whether electing this node could end an outage. This node and its reachable peers must be a majority, and
     /// one of them must have tables.
     fn could_restore_service(&self) -> bool {
