@@ -1,61 +1,88 @@
-//! Checks that the broker's methods call only their own floor and lower ones.
+//! Checks that the broker's code uses only its own floor and lower ones.
 //!
-//! The broker's `lib.rs` declares its modules under one `// Floor` comment per floor, from the bottom up. A call of a
-//! method needs no import, so the compiler cannot check its direction.
+//! Each floor is a directory. A use of a method or a field of `Broker` needs no import, so this check covers those too.
 
-use crate::import_cycles::BROKER_DIR;
+use crate::import_cycles::{BROKER_DIR, imported_modules, suffixes_after};
 use crate::tidy::{Violation, code_lines, words};
 use std::collections::BTreeMap;
+
+/// The directories of the floors, from the bottom up.
+const FLOORS: [&str; 7] = ["state", "commit", "limits", "messaging", "upkeep", "administration", "machine"];
 
 /// The methods that any floor may call. `advance` runs the higher floors. `on_response` returns the messages of a gRPC
 /// receive, whose refusal can come from any floor.
 const UPWARD: [&str; 2] = ["advance", "on_response"];
 
-/// Reports each call of a method on a higher floor, and each module without a floor.
+/// The floor of each name.
+type Floors = BTreeMap<String, usize>;
+
+/// Reports each use of a module, method or field of a higher floor, and each file without a floor.
 pub(crate) fn check(files: &[(String, String)]) -> Vec<(&str, Violation)> {
-    let lib = files.iter().find(|(path, _)| path.strip_prefix(BROKER_DIR) == Some("lib.rs"));
-    let floors = parse_floors(lib.map_or("", |(_, text)| text));
-    let (mut handlers, mut owners, mut violations) = (Vec::new(), BTreeMap::new(), Vec::new());
+    let mut sources = Vec::new();
+    let mut violations = Vec::new();
+    let mut lib = "";
     for (path, text) in files {
         // The stubs for a build without Raft repeat the names of methods on several floors.
         let relative =
             path.strip_prefix(BROKER_DIR).filter(|it| !it.contains("tests") && !it.contains("raft_disabled"));
-        let Some(module) = relative.and_then(|it| words(it).next()) else { continue };
-        let lines = method_lines(text);
-        match floors.get(module) {
-            Some(&floor) => {
-                owners.extend(
-                    lines.iter().filter_map(|(_, code)| Some((method_name(code)?.to_owned(), (floor, module)))),
-                );
-                handlers.push((path.as_str(), floor, lines));
-            }
-            None if lines.is_empty() => {}
-            None => violations.push((path.as_str(), Violation { line: 0, message: "lib.rs gives it no floor".into() })),
+        let Some(relative) = relative else { continue };
+        match floor_of(relative) {
+            Some(floor) => sources.push((path.as_str(), floor, text.split("\nmod tests {").next().unwrap_or_default())),
+            None if relative == "lib.rs" => lib = text,
+            None => violations.push((path.as_str(), Violation { line: 0, message: "move it into a floor".into() })),
         }
     }
-    for (path, floor, lines) in handlers {
-        for (line, code) in lines {
-            let calls = ["self.", "broker.", "Self::"].into_iter().flat_map(|receiver| code.split(receiver).skip(1));
-            for rest in calls {
-                let name = words(rest).next().filter(|name| !UPWARD.contains(name)).unwrap_or_default();
-                if let Some((_, module)) = owners.get(name).filter(|(other, _)| *other > floor)
-                    && rest[name.len()..].starts_with('(')
-                {
-                    let message =
-                        format!("`{name}` is in `{module}`, on a higher floor; move it down, or let `advance` run it");
-                    violations.push((path, Violation { line, message }));
-                }
+    let modules = root_names(lib);
+    let fields = fields(lib);
+    let mut methods = Floors::new();
+    for (_, floor, text) in &sources {
+        let lines = method_lines(text);
+        let names = lines.iter().filter_map(|(_, code)| method_name(code)).filter(|name| !UPWARD.contains(name));
+        methods.extend(names.map(|name| (name.to_owned(), *floor)));
+    }
+    for (path, floor, text) in sources {
+        let mut check_use = |line, name: &str, floors: &Floors| {
+            if let Some(other) = floors.get(name).filter(|other| **other > floor) {
+                let owner = FLOORS[*other];
+                let message =
+                    format!("`{name}` is on the higher floor `{owner}`; move it down, or let `advance` run it");
+                violations.push((path, Violation { line, message }));
             }
+        };
+        let depth = path[BROKER_DIR.len()..].trim_end_matches("/mod.rs").split('/').count();
+        for (line, code) in code_lines(text) {
+            let paths =
+                suffixes_after(&code, "crate::").into_iter().chain(suffixes_after(&code, &"super::".repeat(depth)));
+            paths.flat_map(imported_modules).for_each(|name| check_use(line, name, &modules));
+        }
+        for (line, name, is_call) in member_uses(&method_lines(text)) {
+            check_use(line, name, if is_call { &methods } else { &fields });
         }
     }
     violations
 }
 
-/// Returns the floor of each module. A floor's list ends at an empty line.
-fn parse_floors(lib: &str) -> BTreeMap<&str, usize> {
-    let lists = lib.split("\n\n").filter(|block| block.starts_with("// Floor ")).enumerate();
-    let modules = lists.flat_map(|(floor, list)| list.lines().map(move |line| (line, floor)));
-    modules.filter_map(|(line, floor)| Some((line.split_once(';')?.0.split_once("mod ")?.1, floor))).collect()
+/// Returns the floor that the first word of `path` names.
+fn floor_of(path: &str) -> Option<usize> {
+    FLOORS.iter().position(|floor| words(path).next() == Some(floor))
+}
+
+/// Returns the floors themselves, and the items that the crate root re-exports from them.
+fn root_names(lib: &str) -> Floors {
+    let mut names: Floors = FLOORS.iter().map(ToString::to_string).zip(0..).collect();
+    for path in lib.lines().filter_map(|line| line.strip_prefix("pub use ")) {
+        let items = words(path.rsplit("::").next().unwrap_or_default());
+        names.extend(items.filter_map(|name| Some((name.to_owned(), floor_of(path)?))));
+    }
+    names
+}
+
+/// Returns the fields of `Broker`, each with the highest floor that its type names.
+fn fields(lib: &str) -> Floors {
+    let body = lib.split_once("\npub struct Broker<").map_or("", |(_, body)| body);
+    let declarations = body.lines().take_while(|line| *line != "}").filter_map(|line| line.trim().split_once(": "));
+    let floor = |kind: &str| kind.split('<').filter_map(floor_of).max().unwrap_or(0);
+    declarations.map(|(name, kind)| (name.to_owned(), floor(kind))).collect()
 }
 
 /// Returns the code in the `impl` blocks of `Broker`.
@@ -73,22 +100,57 @@ fn method_name(code: &str) -> Option<&str> {
     words(item.split_once("fn ")?.1).next()
 }
 
+/// Returns the line and the name of each member of the broker that `lines` use, and whether it is a method.
+fn member_uses(lines: &[(usize, String)]) -> Vec<(usize, &str, bool)> {
+    let mut uses = Vec::new();
+    let mut is_continued = false;
+    for (line, code) in lines {
+        let continuation = code.trim_start().strip_prefix('.').filter(|_| is_continued);
+        let accesses = ["self.", "broker.", "Self::"].into_iter().flat_map(|receiver| code.split(receiver).skip(1));
+        for rest in accesses.chain(continuation) {
+            uses.extend(words(rest).next().map(|name| (*line, name, rest[name.len()..].starts_with('('))));
+        }
+        // The formatter can end a line with the receiver.
+        is_continued = code.ends_with("self") || code.ends_with("broker");
+    }
+    uses
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const LIB: &str =
+        "pub use upkeep::raft::Status;\npub struct Broker<S> {\n    now: Now,\n    runs: Vec<upkeep::Run>,\n}\n";
+
+    fn violations(path: &str, text: &str) -> Vec<usize> {
+        let files = [("lib.rs", LIB), ("upkeep/a.rs", &(methods("list", "") + &methods("advance", ""))), (path, text)];
+        let files = files.map(|(path, text)| (format!("{BROKER_DIR}{path}"), text.to_owned()));
+        check(&files).into_iter().map(|(_, violation)| violation.line).collect()
+    }
+
+    fn methods(name: &str, body: &str) -> String {
+        format!("impl<S: Store> Broker<S> {{\n    fn {name}() {{\n{body}\n    }}\n}}\n")
+    }
+
     #[test]
-    fn calls_go_down_except_for_advance() {
-        let methods =
-            |name: &str, body: &str| format!("impl<S: Store> Broker<S> {{\n    fn {name}() {{\n{body}\n    }}\n}}\n");
-        let files = [
-            ("lib.rs", "//! A.\n\n// Floor 1\nmod log; // a\n\n// Floor 2\npub mod admin;\n\nmod extra;\n".to_owned()),
-            ("log/mod.rs", methods("append", "self.advance();\nself.list.clear();\nbroker.list();")),
-            ("admin.rs", methods("list", "self.append();") + &methods("advance", "")),
-            ("extra.rs", methods("other", "")),
-        ];
-        let files = files.map(|(path, text)| (format!("{BROKER_DIR}{path}"), text));
-        let found: Vec<_> = check(&files).into_iter().map(|(path, it)| (&path[BROKER_DIR.len()..], it.line)).collect();
-        assert_eq!(found, [("extra.rs", 0), ("log/mod.rs", 5)]);
+    fn methods_and_fields_of_higher_floors_are_reported() {
+        let text = methods(
+            "append",
+            "self.advance();\nbroker.list();\nself.now;\nself.runs.len();\nself\n  .runs\n  .list();",
+        );
+        assert_eq!(violations("state/log/mod.rs", &text), [4, 6, 8]);
+        assert_eq!(violations("upkeep/b.rs", &text), [0; 0]);
+    }
+
+    #[test]
+    fn imports_of_higher_floors_are_reported() {
+        let text = "use crate::state::A;\nuse crate::upkeep::B;\nuse crate::{Broker, Status};\nuse super::super::machine::C;\n";
+        assert_eq!(violations("limits/owed.rs", text), [2, 3, 4]);
+    }
+
+    #[test]
+    fn every_file_needs_a_floor() {
+        assert_eq!(violations("extra.rs", ""), [0]);
     }
 }

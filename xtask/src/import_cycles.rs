@@ -1,66 +1,54 @@
 //! Checks that the modules in `core/broker/src/` have no import cycles.
 //!
-//! That directory has two kinds of files. Handler files contain `impl Broker` or `impl RaftContext` blocks. State
+//! That directory has two kinds of files. Handler files contain `impl` blocks of `Broker` or of a borrowed context. State
 //! files define data structures and must not mention `Broker`. The imports of state files must not form a cycle
-//! between top-level modules. Handler files are exempt, because they call each other through methods, which need no
-//! import.
+//! between the modules of a floor. Handler files are exempt, because they call each other through methods, which need no
+//! import. `floors` checks the imports between floors.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::tidy::{Violation, code_lines, words};
 
 pub(crate) const BROKER_DIR: &str = "core/broker/src/";
-/// The stem of the broker's `lib.rs`, which declares the submodules and re-exports shared items.
-const ROOT: &str = "lib";
 
 /// For each module, the modules that it imports, with the file and line of the first import.
 type Imports<'f> = BTreeMap<&'f str, BTreeMap<&'f str, (&'f str, usize)>>;
 
 /// Reports, for each module that is in a cycle, the import that starts the cycle.
 pub(crate) fn check(files: &[(String, String)]) -> Vec<(&str, Violation)> {
-    let stem_len =
-        |path: &'_ str| path.strip_prefix(BROKER_DIR).and_then(|path| path.strip_suffix(".rs")).map(str::len);
-    let broker_files: Vec<(&str, &str, &str)> = files
+    let broker_files: Vec<(&str, &str, &str, &str)> = files
         .iter()
         .filter_map(|(path, text)| {
-            let module_path = &path[BROKER_DIR.len()..BROKER_DIR.len() + stem_len(path)?];
-            Some((module_path.split('/').next()?, path.as_str(), text.as_str()))
+            let (floor, module_path) = path.strip_prefix(BROKER_DIR)?.strip_suffix(".rs")?.split_once('/')?;
+            Some((floor, module_path.trim_end_matches("/mod"), path.as_str(), text.as_str()))
         })
         // Tests may import anything.
-        .filter(|(module, path, _)| *module != "tests" && !path.ends_with("tests.rs") && !path.contains("/tests/"))
+        .filter(|(_, _, path, _)| !path.ends_with("tests.rs") && !path.contains("/tests/"))
         .collect();
-    let modules: BTreeSet<&str> = broker_files.iter().map(|(module, ..)| *module).collect();
     let mut imports = Imports::new();
     let mut violations = Vec::new();
-    for (module, path, text) in broker_files {
+    for (floor, module_path, path, text) in broker_files {
         let text = text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-        let handler_blocks = ["Broker<S>", "BrokerView for Broker<S>", "RaftContext<'_, S>"];
-        if handler_blocks.iter().any(|block| text.contains(&format!("\nimpl<S: Store> {block} {{"))) {
+        let is_handler = |line: &str| line.ends_with(" Broker<S> {") || line.ends_with("Context<'_, S> {");
+        if text.lines().any(|line| line.starts_with("impl") && is_handler(line)) {
             continue;
         }
-        // Build the prefix by which this file refers to the `broker` module: one `super::` per nesting level.
-        let module_path = path[BROKER_DIR.len()..].trim_end_matches(".rs").trim_end_matches("/mod");
-        let to_root =
-            if module_path == ROOT { String::new() } else { "super::".repeat(module_path.split('/').count()) };
+        let module = module_path.split('/').next().unwrap_or_default();
+        // A file refers to its floor with one `super::` per nesting level, or from the crate root.
+        let prefixes = ["super::".repeat(module_path.split('/').count()), format!("crate::{floor}::")];
         for (line, code) in code_lines(text) {
-            let code = code.trim_start().trim_start_matches("pub ").trim_start_matches("pub(crate) ");
-            if module_path != ROOT && words(code).any(|word| word == "Broker") {
+            if words(&code.replace("Kind::Broker", "")).any(|word| word == "Broker") {
                 let message =
                     "a state file names `Broker`; move this code to a file with `impl Broker` handlers".to_owned();
                 violations.push((path, Violation { line, message }));
             }
-            let rest = if module_path == ROOT { code.strip_prefix("use ") } else { None };
-            let suffixes =
-                rest.into_iter().chain(suffixes_after(code, &to_root)).chain(suffixes_after(code, "crate::"));
-            for name in suffixes.flat_map(imported_modules) {
-                let other = modules.get(name).copied().unwrap_or(ROOT);
-                if other != module && (module_path != ROOT || other != ROOT) {
-                    imports.entry(module).or_default().entry(other).or_insert((path, line));
-                }
+            let names = prefixes.iter().flat_map(|prefix| suffixes_after(&code, prefix)).flat_map(imported_modules);
+            for other in names.filter_map(|name| find_module(files, floor, name)).filter(|other| *other != module) {
+                imports.entry(module).or_default().entry(other).or_insert((path, line));
             }
         }
     }
-    for module in modules {
+    for module in imports.keys() {
         let Some(chain) = shortest_cycle(&imports, module) else { continue };
         let (path, line) = imports[module][chain[1]];
         violations.push((
@@ -71,16 +59,23 @@ pub(crate) fn check(files: &[(String, String)]) -> Vec<(&str, Violation)> {
     violations
 }
 
+/// Returns the module `name` of a floor, if it exists.
+fn find_module<'f>(files: &'f [(String, String)], floor: &str, name: &str) -> Option<&'f str> {
+    let paths =
+        files.iter().filter_map(|(path, _)| path.strip_prefix(BROKER_DIR)?.strip_prefix(floor)?.strip_prefix('/'));
+    paths.filter_map(|path| words(path).next()).find(|module| *module == name)
+}
+
 /// Returns the rest of `code` after each occurrence of the module path `path`. Ignores an occurrence that follows `::`,
 /// because it is part of a longer path.
-fn suffixes_after<'c>(code: &'c str, path: &str) -> Vec<&'c str> {
+pub(crate) fn suffixes_after<'c>(code: &'c str, path: &str) -> Vec<&'c str> {
     let found = code.match_indices(path).filter(|(at, _)| !path.is_empty() && !code[..*at].ends_with("::"));
     found.map(|(at, _)| &code[at + path.len()..]).collect()
 }
 
 /// Returns the modules named at the start of `rest`, the text after `crate::`: one module, or several in braces on the
 /// same line.
-fn imported_modules(rest: &str) -> Vec<&str> {
+pub(crate) fn imported_modules(rest: &str) -> Vec<&str> {
     let word = |text: &'_ str| text.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(text.len());
     match rest.strip_prefix('{') {
         None => vec![&rest[..word(rest)]],
@@ -124,7 +119,7 @@ mod tests {
 
     fn run_check(files: &[(&str, &str)]) -> Vec<String> {
         let files: Vec<_> =
-            files.iter().map(|(path, text)| (format!("{BROKER_DIR}{path}"), (*text).to_owned())).collect();
+            files.iter().map(|(path, text)| (format!("{BROKER_DIR}state/{path}"), (*text).to_owned())).collect();
         check(&files)
             .into_iter()
             .map(|(path, violation)| format!("{path}:{}: {}", violation.line, violation.message))
@@ -133,18 +128,12 @@ mod tests {
 
     #[test]
     fn cycle_is_reported_with_its_path() {
-        let root = ("lib.rs", "mod a;\nmod log;\npub use machine::Broker;\n");
-        let machine = ("machine.rs", "use super::log::Log;\n");
-        let acyclic = [
-            root,
-            machine,
-            ("log/mod.rs", "use skylark_core::ids::LogPos;\n"),
-            ("a.rs", "use super::{Status, log};\n"),
-        ];
+        let acyclic =
+            [("log/mod.rs", "use skylark_core::ids::LogPos;\n"), ("a.rs", "use crate::state::{Status, log};\n")];
         assert_eq!(run_check(&acyclic), Vec::<String>::new());
         let cyclic = ("log/watermarks.rs", "// Here.\nuse super::super::a::X;\nuse super::Log;\n");
         let reports = run_check(&[&acyclic[..], &[cyclic]].concat());
-        assert_eq!(reports.len(), 4, "{reports:?}");
+        assert_eq!(reports.len(), 2, "{reports:?}");
         assert!(
             reports.iter().any(|report| report.contains("log/watermarks.rs:2:") && report.contains("log → a → log")),
             "{reports:?}"
@@ -154,7 +143,7 @@ mod tests {
     #[test]
     fn only_handler_files_name_the_broker_or_close_a_cycle() {
         let state = ("log/mod.rs", "use super::parked::Pulls;\n");
-        let handlers = ("parked/wake.rs", "use crate::{Broker, log};\nimpl<S: Store> Broker<S> {}\n");
+        let handlers = ("parked/wake.rs", "use crate::state::log;\nimpl<S: Store> Broker<S> {}\n");
         assert_eq!(run_check(&[state, handlers]), Vec::<String>::new());
         let found = run_check(&[("parked/pulls.rs", "// Broker\nfn wake(broker: &mut Broker) {}\n")]);
         assert!(found.len() == 1 && found[0].contains("pulls.rs:2: a state file names `Broker`"), "{found:?}");

@@ -1,6 +1,6 @@
 //! The broker: accepts messages, stores them, and delivers them to consumers.
 //!
-//! Each folder is a floor. From the bottom up, they are `state`, `commit`, `limits`, `messaging`, `upkeep`,
+//! Each directory is a floor. From the bottom up, they are `state`, `commit`, `limits`, `messaging`, `upkeep`,
 //! `administration` and `machine`. Code uses only the modules, and the methods and fields of [`Broker`], that are on its
 //! own floor or a lower one. A higher floor learns of a change when `Broker::advance` runs it. `cargo xtask tidy` checks this.
 //!

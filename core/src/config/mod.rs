@@ -477,6 +477,11 @@ impl Default for BrokerConfig {
 }
 
 impl BrokerConfig {
+    /// Returns whether the catalog carries users, which needs the inner credentials to seal them.
+    pub const fn shares_users(&self) -> bool {
+        self.auth.inner.is_some()
+    }
+
     /// Returns the maximum body size of a send, and the name of its setting.
     pub fn size_limit(&self, has_token: bool) -> (usize, &'static str) {
         if has_token && (1..self.max_message_size).contains(&self.subject_max_size) {

@@ -33,7 +33,7 @@ export const CELLS: Readonly<Partial<Record<CardName, readonly (readonly Check[]
     [[sends, "first_send_requests_route_then_heartbeats"]],
   ],
   q9: [
-    [["core/broker/src/tables/topics.rs", "auto_creation_requires_inheritable_template"], ["core/client/src/message.rs", "queues_sort_and_print_as_in_java"]],
+    [["core/broker/src/state/tables/topics.rs", "auto_creation_requires_inheritable_template"], ["core/client/src/message.rs", "queues_sort_and_print_as_in_java"]],
     [[sends, "sends_are_round_robin_across_brokers"], ["core/client/src/route_table.rs", "queues_are_filtered_by_permission_and_master_and_sorted"]],
     [[cluster, "sends_round_robin_over_brokers_and_survive_broker_failure"], [deployments, "broker_failure_does_not_block_other_queues"]],
     [["core/broker/src/tests/initial_offsets.rs", "new_group_reads_new_topic_from_start_on_large_log"], ["core/src/allocate.rs", "every_queue_has_one_owner"]],

@@ -20,11 +20,11 @@ use std::collections::{BTreeMap, BTreeSet};
 /// `*` stands for the name that follows the prefix in the path.
 const RULES: &[(&str, &str)] = &[
     (
-        "core/broker/src/replication/",
+        "core/broker/src/upkeep/replication/",
         "unit sim:seeds raft mod:failover mod:raft_faults mod:raft_membership mod:raft_peers mod:replicated_state mod:clusters",
     ),
-    ("core/broker/src/deferred/", "unit sim:seeds mod:transactions mod:deferred_interop mod:kill9"),
-    ("core/broker/src/lite/", "unit sim:seeds mod:lite mod:http_topics mod:rust_client"),
+    ("core/broker/src/messaging/deferred/", "unit sim:seeds mod:transactions mod:deferred_interop mod:kill9"),
+    ("core/broker/src/messaging/lite/", "unit sim:seeds mod:lite mod:http_topics mod:rust_client"),
     ("core/broker/src/tests/", "unit:skylark-broker"),
     (
         "core/broker/src/",

@@ -5,5 +5,5 @@ pub mod admin; // the requests of admin tools
 pub mod catalog; // follows or owns the cluster's catalog
 #[cfg(not(target_family = "wasm"))]
 pub mod drain; // empties a broker, and receives the messages of another one
-pub mod history; // an hour of samples, and recent events
-pub mod metrics; // counters and Prometheus output
+pub mod history; // takes samples, and reports them with the recent events
+pub mod metrics; // the Prometheus output

@@ -11,7 +11,7 @@ use crate::state::log::Watermark;
 use crate::state::parked::PendingAck;
 use crate::state::refusals::not_master;
 use crate::state::replication::raft::change::Change;
-use crate::state::replication::raft::pending::{LeaderState, Row};
+use crate::state::replication::raft::pending::Row;
 use crate::state::replication::raft::storage::ENTRY_MARKER_BYTES;
 use crate::state::tables::offsets::in_flight::GroupQueue;
 use crate::{Broker, HandlerResult};
@@ -20,14 +20,9 @@ use crate::{Broker, HandlerResult};
 const MAX_CLIENT_ID_LEN: usize = 1024;
 
 impl<S: Store> Broker<S> {
-    /// Returns the leader's state if this broker serves as the leader of a Raft group.
-    pub(crate) fn leader_state(&mut self) -> Option<&mut LeaderState> {
-        self.replication.raft.as_mut()?.serving.as_deref_mut()
-    }
-
     /// Queues a changed row for the next Raft entry. Does nothing unless this broker is the Raft leader.
     pub(crate) fn replicate_row(&mut self, row: Row) {
-        if let Some(leader) = self.leader_state() {
+        if let Some(leader) = self.replication.leader_state() {
             leader.mark(row);
         }
     }

@@ -7,6 +7,8 @@
 //! | `claims` | whether a message that has blocked retention still does |
 //! | `backlogs` | warns of a topic's backlog, and refuses sends to that topic before it fills the store |
 //! | `admission`, `bridges` | makes a send wait, or refuses it, when the log is full |
+//! | `expiry` | the cached searches for expired messages |
+//! | `state`, `bridge_reports` | what retention and the local bridges have reported |
 //! | `losses` | the messages that consumers can no longer get |
 
 pub mod admission;

@@ -236,7 +236,7 @@ impl<S: Store> Broker<S> {
         broker.reset_edge_contacts();
         #[cfg(feature = "raft")]
         if saved.is_outdated {
-            broker.distrust_tables();
+            broker.replication.distrust_tables(&mut broker.writer);
         }
         broker.reload_lite_groups();
         // A Raft node saves only committed progress, and gets the same records back from its peers if it has lost some.

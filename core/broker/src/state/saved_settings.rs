@@ -18,6 +18,11 @@ pub struct RuntimeSettings {
 }
 
 impl RuntimeSettings {
+    /// Returns the stored values by key, including those that an edited configuration overrides.
+    pub fn values(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.table.settings.iter().map(|change| (&*change.key, &*change.value))
+    }
+
     /// Applies the saved values to the startup configuration. Also returns whether the table must be saved again.
     pub fn restore(saved: &mut SavedTables, config: &mut BrokerConfig) -> (Self, bool) {
         let (mut table, startup) = (core::mem::take(&mut saved.settings), Box::new(config.clone()));

@@ -22,7 +22,7 @@ use crate::state::saved_settings::{configured_text, live_setting};
 impl<S: Store> Broker<S> {
     /// Returns the stored runtime values by key, including those that an edited configuration overrides.
     pub fn runtime_settings(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.settings.table.settings.iter().map(|change| (&*change.key, &*change.value))
+        self.settings.values()
     }
 
     /// Applies and stores all settings in the properties text, or none. A Raft leader queues them for its next entry
@@ -39,7 +39,7 @@ impl<S: Store> Broker<S> {
             let version = self.settings.table.get(&key).map_or(0, |known| known.version + 1).max(last_entry);
             #[cfg(feature = "raft")]
             if self.is_raft_node() {
-                let leader = self.leader_state().ok_or_else(crate::state::refusals::not_master)?;
+                let leader = self.replication.leader_state().ok_or_else(crate::state::refusals::not_master)?;
                 leader.put(Row::Setting(key.clone()), Change::Setting { key, value, version });
                 continue;
             }

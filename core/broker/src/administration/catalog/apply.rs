@@ -17,6 +17,7 @@ use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::types::TopicConfig;
 use skylark_store::{CacheMiss, Store, Table};
 
+use super::context::CatalogContext;
 use super::reconcile::Step;
 use crate::Broker;
 #[cfg(feature = "raft")]
@@ -32,37 +33,6 @@ impl<S: Store> Broker<S> {
         self.tables.merge_catalog(saved);
         self.tables.holder.is_stale |= is_outdated && self.tables.catalog.exists();
         self.tables.add_initial_user(&self.config.name);
-    }
-
-    pub(super) fn merge_catalog_head(&mut self, head: &Head) {
-        let before = self.tables.catalog.head().clone();
-        if !self.tables.catalog.merge_head(head) {
-            return;
-        }
-        if before.id.is_empty() {
-            self.tables.holder.name.clone_from(&self.config.name);
-            self.catalog.compared = None;
-        }
-        self.mark_catalog_changed(None);
-        let Head { id, epoch, owner, .. } = self.tables.catalog.head().clone();
-        if owner != before.owner {
-            self.out.push_back(Output::Event(ServerEvent::CatalogOwner { id, epoch, owner }));
-        }
-    }
-
-    /// Schedules the saving, replication and distribution of a row, or else of the head and the holder.
-    pub(super) fn mark_catalog_changed(&mut self, key: Option<Key>) {
-        self.tables.holder.is_stale |= self.is_slave();
-        self.writer.mark_changed(Table::Catalog);
-        self.catalog.wake_links();
-        #[cfg(feature = "raft")]
-        if let Some(leader) = self.leader_state() {
-            leader.mark(RaftRow::Catalog(key.clone()));
-            leader.propose_at = Instant(0);
-        }
-        if !self.is_slave() {
-            self.catalog.unchecked.extend(key);
-        }
     }
 
     /// Checks that the copy and a Raft entry have room for `row`.
@@ -89,7 +59,7 @@ impl<S: Store> Broker<S> {
     }
 
     fn merge_row_by(&mut self, row: &Arc<Row>, deadline: Instant) {
-        if !self.tables.catalog.accepts(row) || row.kind == Kind::User && !self.shares_users() {
+        if !self.tables.catalog.accepts(row) || row.kind == Kind::User && !self.config.shares_users() {
             return;
         }
         if let Err(refusal) = self.check_row_size(row) {
@@ -109,9 +79,9 @@ impl<S: Store> Broker<S> {
         }
         if let Some(at) = step.ended_lockout(&self.tables.holder) {
             self.tables.holder.lockouts.remove(at);
-            self.mark_catalog_changed(None);
+            self.catalog_context().mark_catalog_changed(None);
         }
-        if step.must_apply(&self.tables.holder, &|| self.local_value(row.kind, &row.name)) {
+        if step.must_apply(&self.tables.holder, &|| self.local().value(row.kind, &row.name)) {
             self.apply_row(row);
         }
         // A topic's new broker has no connection to its consumers yet.
@@ -119,18 +89,18 @@ impl<S: Store> Broker<S> {
             self.announce_route_change(&row.name);
         }
         self.tables.catalog.merge(row);
-        self.mark_catalog_changed(Some((row.kind, row.name.clone())));
+        self.catalog_context().mark_catalog_changed(Some((row.kind, row.name.clone())));
     }
 
     /// Sets the broker's own value of an item to the one in `row`.
     pub(super) fn apply_row(&mut self, row: &Row) {
-        let (name, current) = (&*row.name, self.local_value(row.kind, &row.name));
+        let (name, current) = (&*row.name, self.local().value(row.kind, &row.name));
         let mut value = row.value(&self.config.name).cloned();
-        if self.locked_out_at(row.kind, name).is_some() {
+        if self.local().locked_out_at(row.kind, name).is_some() {
             value = Users::restrict(value.as_ref(), current.as_ref());
         }
         // Setting the same value again still overrides an edited file, and a Raft entry may be about to change it.
-        if !self.is_cataloged(row.kind, name) || value == current && row.kind != Kind::Setting {
+        if !self.local().is_cataloged(row.kind, name) || value == current && row.kind != Kind::Setting {
             return;
         }
         // `delete_data_of` decides on a cluster-wide deletion that the copy does not have yet.
@@ -159,7 +129,7 @@ impl<S: Store> Broker<S> {
 
     /// Applies a lockout that another broker has reported, without waiting for the owner.
     pub(super) fn follow_lockout(&mut self, item: &ReportItem) {
-        let own = self.local_value(Kind::User, &item.name);
+        let own = self.local().value(Kind::User, &item.name);
         let after = Users::restrict(own.as_ref(), item.value.as_ref());
         if after != own && self.tables.catalog.is_pending_lockout(item) {
             self.put_user(&item.name, after.as_ref());
@@ -202,7 +172,7 @@ impl<S: Store> Broker<S> {
     fn delete_data_of(&mut self, row: &Row) -> Result<(), CacheMiss> {
         let name = &*row.name;
         let topics: Vec<String> = match row.kind {
-            _ if !self.is_cataloged(row.kind, name) => return Ok(()),
+            _ if !self.local().is_cataloged(row.kind, name) => return Ok(()),
             Kind::Topic => self.with_retry_topics(name).into_iter().collect(),
             Kind::Group => [format!("{RETRY}{name}"), format!("{DLQ}{name}")].into(),
             _ => return Ok(()),
@@ -223,6 +193,39 @@ impl<S: Store> Broker<S> {
         }
         self.drop_topics(self.now, &topics.into_iter().collect());
         Ok(())
+    }
+}
+
+impl<S: Store> CatalogContext<'_, S> {
+    pub(super) fn merge_catalog_head(&mut self, head: &Head) {
+        let before = self.tables.catalog.head().clone();
+        if !self.tables.catalog.merge_head(head) {
+            return;
+        }
+        if before.id.is_empty() {
+            self.tables.holder.name.clone_from(&self.config.name);
+            self.catalog.compared = None;
+        }
+        self.mark_catalog_changed(None);
+        let Head { id, epoch, owner, .. } = self.tables.catalog.head().clone();
+        if owner != before.owner {
+            self.out.push_back(Output::Event(ServerEvent::CatalogOwner { id, epoch, owner }));
+        }
+    }
+
+    /// Schedules the saving, replication and distribution of a row, or else of the head and the holder.
+    pub(super) fn mark_catalog_changed(&mut self, key: Option<Key>) {
+        self.tables.holder.is_stale |= self.is_slave;
+        self.writer.mark_changed(Table::Catalog);
+        self.catalog.wake_links();
+        #[cfg(feature = "raft")]
+        if let Some(leader) = self.replication.leader_state() {
+            leader.mark(RaftRow::Catalog(key.clone()));
+            leader.propose_at = Instant(0);
+        }
+        if !self.is_slave {
+            self.catalog.unchecked.extend(key);
+        }
     }
 }
 

@@ -8,14 +8,12 @@ use alloc::sync::Arc;
 use skylark_core::catalog::{Draft, PAGE_BYTES, is_retirement};
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::prelude::*;
-use skylark_core::wire::body::catalog::{ACTIVE, Head, Kind, RETIRED, Report, ReportItem, Row, STORES, Text};
-use skylark_core::wire::body::placement::LITE_SINCE;
-use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, is_system_group};
+use skylark_core::wire::body::catalog::{ACTIVE, Head, Kind, Report, ReportItem, Row};
 use skylark_core::wire::reply::Refusal;
 use skylark_store::{Store, Table};
 
+use super::context::CatalogContext;
 use crate::Broker;
-use crate::state::tables::topics::{DLQ, RETRY};
 
 impl<S: Store> Broker<S> {
     pub(super) fn report_own_changes(&mut self) {
@@ -30,7 +28,7 @@ impl<S: Store> Broker<S> {
             for row in rows.filter(is_definite).cloned().collect::<Vec<_>>() {
                 self.apply_row(&row);
             }
-            self.mark_catalog_changed(None);
+            self.catalog_context().mark_catalog_changed(None);
         }
         if let Some(save) = self.catalog.report_save {
             let is_durable = match self.replication.committed_tables() {
@@ -44,135 +42,14 @@ impl<S: Store> Broker<S> {
             self.adopt_own_report();
             self.catalog.wake_links();
         }
-        self.collect_changed_keys();
+        self.catalog_context().collect_changed_keys();
         // On a Raft leader, a setting takes effect only once it is committed.
-        if !self.catalog.unchecked.is_empty() && self.is_current_master() && self.is_catalog_committed() {
-            self.update_report();
-        }
-    }
-
-    pub(super) fn is_catalog_committed(&self) -> bool {
-        let committed = self.replication.committed_tables();
-        committed.is_none_or(|tables| tables.catalog.stamp(true) == self.tables.catalog.stamp(true))
-    }
-
-    fn collect_changed_keys(&mut self) {
-        let (topics, groups) = (self.tables.topics.version().counter, self.tables.groups.version().counter);
-        let [users, settings] = [Table::Users, Table::Settings].map(|table| self.writer.version(table) as i64);
-        let counters = [topics, groups, users, settings];
-        let before = self.catalog.compared.replace(counters);
-        if before == Some(counters) {
-            return;
-        }
-        self.catalog.unchecked.insert((Kind::Broker, self.config.name.clone()));
-        // A locked-out user can be missing from both the table and the copy.
-        self.catalog.unchecked.extend(self.tables.holder.lockouts.iter().map(|(name, _)| (Kind::User, name.clone())));
-        for (at, kind) in [(0, Kind::Topic), (0, Kind::Home), (1, Kind::Group), (2, Kind::User), (3, Kind::Setting)] {
-            let names: Vec<String> = match before {
-                Some(before) if before[at] == counters[at] => continue,
-                Some([topics, ..]) if kind.is_placed() => {
-                    self.tables.topics.changed_since(topics).map(|topic| topic.name.clone()).collect()
-                }
-                _ => self.tables.catalog.rows(kind).map(|row| row.name.clone()).chain(self.local_names(kind)).collect(),
-            };
-            self.catalog.unchecked.extend(names.into_iter().map(|name| (kind, name)));
-        }
-    }
-
-    /// Compares the changed items with the copy, and starts a new report unless the current one has all differences.
-    fn update_report(&mut self) {
-        let mut keys = core::mem::take(&mut self.catalog.differing);
-        keys.extend(core::mem::take(&mut self.catalog.unchecked));
-        let (mut items, mut bytes, mut adopted) = (Vec::new(), 0, 0);
-        keys.retain(|(kind, name)| {
-            if bytes >= PAGE_BYTES {
-                return true;
-            }
-            if !self.needs_report(*kind, name) {
-                return false;
-            }
-            let (row, value) = (self.tables.catalog.get(*kind, name), self.local_value(*kind, name));
-            let locked_out_at = self.locked_out_at(*kind, name);
-            adopted = adopted.max(row.and_then(|row| row.entry(&self.config.name)).map_or(0, |entry| entry.report));
-            bytes += 64 + name.len() + value.as_ref().map_or(0, |value| value.0.len());
-            let base = row.map_or(0, |row| row.written_at);
-            items.push(ReportItem { kind: *kind, name: name.clone(), base, value, locked_out_at });
-            true
-        });
-        self.catalog.differing = keys;
-        let mut reported = self.catalog.report.items.iter();
-        if items.is_empty() {
-            self.catalog.report = Report::default();
-        } else if adopted >= self.catalog.report.number || !items.iter().all(|item| reported.any(|old| old == item)) {
-            let number = self.tables.holder.next_report(self.now.wall.0.max(adopted.saturating_add(1)));
-            self.tables.holder.record_report(core::mem::replace(&mut self.catalog.has_reported, true));
-            self.mark_catalog_changed(None);
-            self.catalog.report = Report { broker: self.config.name.clone(), number, items };
-            self.catalog.report_save = Some(self.writer.version(Table::Catalog));
-        } else {
-            self.adopt_own_report();
-        }
-    }
-
-    /// Returns whether this broker has a change of an item that the owner has not adopted.
-    pub(super) fn needs_report(&self, kind: Kind, name: &str) -> bool {
-        let adopted = self.tables.catalog.get(kind, name).and_then(|row| row.value(&self.config.name));
-        self.is_cataloged(kind, name)
-            && (kind == Kind::Broker || self.broker_state() != RETIRED)
-            && (self.locked_out_at(kind, name).is_some() || self.local_value(kind, name).as_ref() != adopted)
-    }
-
-    /// Returns whether the catalog covers an item. Each broker creates its system, retry and dead-letter topics itself,
-    /// and a bridge configures its group for each broker.
-    pub(super) fn is_cataloged(&self, kind: Kind, name: &str) -> bool {
-        match kind {
-            Kind::Broker => name == self.config.name,
-            Kind::User => self.shares_users(),
-            Kind::Setting => true,
-            Kind::Group => !is_system_group(name) && !name.starts_with(BRIDGE_GROUP_PREFIX),
-            Kind::Home if name == STORES => true,
-            Kind::Topic | Kind::Home => {
-                !name.starts_with(RETRY) && !name.starts_with(DLQ) && !self.is_system_topic(name)
+        if !self.catalog.unchecked.is_empty() && self.local().is_current_master() && self.local().is_catalog_committed()
+        {
+            if self.catalog_context().compare_changed_keys() {
+                self.adopt_own_report();
             }
         }
-    }
-
-    /// Returns the names of the items that this broker has.
-    pub(super) fn local_names(&self, kind: Kind) -> Vec<String> {
-        let groups = &self.tables.groups;
-        let names: Vec<&str> = match kind {
-            Kind::Broker => [&*self.config.name].into(),
-            Kind::User => self.tables.access.users().names().collect(),
-            Kind::Setting => self.runtime_settings().map(|(key, _)| key).collect(),
-            Kind::Group => core::iter::successors(groups.after(None), |name| groups.after(Some(name))).collect(),
-            Kind::Topic | Kind::Home => self.tables.topics.iter().map(|topic| &*topic.name).collect(),
-        };
-        names.into_iter().filter(|name| self.is_cataloged(kind, name)).map(String::from).collect()
-    }
-
-    /// Returns this broker's own value of an item.
-    pub fn local_value(&self, kind: Kind, name: &str) -> Option<Text> {
-        match kind {
-            Kind::Broker => Some(self.broker_state().into()),
-            Kind::User => self.tables.access.users().value(name),
-            Kind::Setting => self.runtime_settings().find(|(key, _)| *key == name).map(|(_, value)| value.into()),
-            Kind::Group => self.tables.groups.get(name).map(|group| Text::from_bytes(&group.encode())),
-            Kind::Topic => self.topic_config(name).map(Text::from_topic),
-            Kind::Home if name == STORES => self.catalog.store.recorded.as_ref().or(self.adopted_mark()).cloned(),
-            Kind::Home => {
-                let since = self.topic_config(name)?.attributes.iter().find(|(key, _)| key == LITE_SINCE);
-                let unrecorded = || (self.log.light_count(Some(name)) > 0).then_some("0");
-                since.map(|(_, since)| &**since).or_else(unrecorded).map(Text::from)
-            }
-        }
-    }
-
-    pub(super) fn broker_state(&self) -> &'static str {
-        self.drain_state().name()
-    }
-
-    pub(super) fn locked_out_at(&self, kind: Kind, name: &str) -> Option<i64> {
-        self.tables.holder.lockouts.iter().find(|(user, _)| kind == Kind::User && user == name).map(|(_, at)| *at)
     }
 
     /// Creates a catalog that this broker owns, unless it has one. No value becomes a definition until all of `brokers` have
@@ -182,19 +59,14 @@ impl<S: Store> Broker<S> {
             return;
         }
         let owner = self.config.name.clone();
-        self.merge_catalog_head(&Head { id: self.random_id("cluster ID"), epoch: 1, owner: owner.clone(), horizon: 0 });
+        let id = self.catalog_context().random_id("cluster ID");
+        self.catalog_context().merge_catalog_head(&Head { id, epoch: 1, owner: owner.clone(), horizon: 0 });
         self.set_broker_state(&owner, ACTIVE);
         brokers.filter(|name| *name != owner).for_each(|name| self.set_broker_state(name, ACTIVE));
     }
 
-    pub(super) fn random_id(&self, purpose: &str) -> String {
-        // The seed also keys hash tables, so the ID must not reveal it.
-        let secret = skylark_core::wire::sign::Secret::new(format!("{}", self.catalog.seed));
-        format!("{:016x}", u64::from_be_bytes(secret.derive(purpose, &self.now.wall.0.to_be_bytes())))
-    }
-
     pub(super) fn adopt_own_report(&mut self) {
-        if self.is_catalog_owner() && self.catalog.report_save.is_none() {
+        if self.local().is_catalog_owner() && self.catalog.report_save.is_none() {
             self.adopt_report(&self.catalog.report.clone());
         }
     }
@@ -228,8 +100,78 @@ impl<S: Store> Broker<S> {
             self.tables.catalog.without_broker(&row.name).into_iter().for_each(|draft| self.write_or_log(draft));
         }
         if let Some(head) = self.tables.catalog.pruned_head() {
-            self.merge_catalog_head(&head);
+            self.catalog_context().merge_catalog_head(&head);
         }
         Ok(())
+    }
+}
+
+impl<S: Store> CatalogContext<'_, S> {
+    fn collect_changed_keys(&mut self) {
+        let (topics, groups) = (self.tables.topics.version().counter, self.tables.groups.version().counter);
+        let [users, settings] = [Table::Users, Table::Settings].map(|table| self.writer.version(table) as i64);
+        let counters = [topics, groups, users, settings];
+        let before = self.catalog.compared.replace(counters);
+        if before == Some(counters) {
+            return;
+        }
+        self.catalog.unchecked.insert((Kind::Broker, self.config.name.clone()));
+        // A locked-out user can be missing from both the table and the copy.
+        self.catalog.unchecked.extend(self.tables.holder.lockouts.iter().map(|(name, _)| (Kind::User, name.clone())));
+        for (at, kind) in [(0, Kind::Topic), (0, Kind::Home), (1, Kind::Group), (2, Kind::User), (3, Kind::Setting)] {
+            let names: Vec<String> = match before {
+                Some(before) if before[at] == counters[at] => continue,
+                Some([topics, ..]) if kind.is_placed() => {
+                    self.tables.topics.changed_since(topics).map(|topic| topic.name.clone()).collect()
+                }
+                _ => {
+                    self.tables.catalog.rows(kind).map(|row| row.name.clone()).chain(self.local().names(kind)).collect()
+                }
+            };
+            self.catalog.unchecked.extend(names.into_iter().map(|name| (kind, name)));
+        }
+    }
+
+    /// Compares the changed items with the copy, and starts a new report unless the current one has all differences.
+    /// Returns whether it has.
+    fn compare_changed_keys(&mut self) -> bool {
+        let mut keys = core::mem::take(&mut self.catalog.differing);
+        keys.extend(core::mem::take(&mut self.catalog.unchecked));
+        let (mut items, mut bytes, mut adopted) = (Vec::new(), 0, 0);
+        keys.retain(|(kind, name)| {
+            if bytes >= PAGE_BYTES {
+                return true;
+            }
+            if !self.local().needs_report(*kind, name) {
+                return false;
+            }
+            let (row, value) = (self.tables.catalog.get(*kind, name), self.local().value(*kind, name));
+            let locked_out_at = self.local().locked_out_at(*kind, name);
+            adopted = adopted.max(row.and_then(|row| row.entry(&self.config.name)).map_or(0, |entry| entry.report));
+            bytes += 64 + name.len() + value.as_ref().map_or(0, |value| value.0.len());
+            let base = row.map_or(0, |row| row.written_at);
+            items.push(ReportItem { kind: *kind, name: name.clone(), base, value, locked_out_at });
+            true
+        });
+        self.catalog.differing = keys;
+        let mut reported = self.catalog.report.items.iter();
+        if items.is_empty() {
+            self.catalog.report = Report::default();
+        } else if adopted >= self.catalog.report.number || !items.iter().all(|item| reported.any(|old| old == item)) {
+            let number = self.tables.holder.next_report(self.now.wall.0.max(adopted.saturating_add(1)));
+            self.tables.holder.record_report(core::mem::replace(&mut self.catalog.has_reported, true));
+            self.mark_catalog_changed(None);
+            self.catalog.report = Report { broker: self.config.name.clone(), number, items };
+            self.catalog.report_save = Some(self.writer.version(Table::Catalog));
+        } else {
+            return true;
+        }
+        false
+    }
+
+    pub(super) fn random_id(&self, purpose: &str) -> String {
+        // The seed also keys hash tables, so the ID must not reveal it.
+        let secret = skylark_core::wire::sign::Secret::new(format!("{}", self.catalog.seed));
+        format!("{:016x}", u64::from_be_bytes(secret.derive(purpose, &self.now.wall.0.to_be_bytes())))
     }
 }

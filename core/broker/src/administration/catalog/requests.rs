@@ -72,16 +72,21 @@ impl<S: Store> Broker<S> {
         &self.tables.catalog
     }
 
+    /// Returns this broker's own value of an item.
+    pub fn local_value(&self, kind: Kind, name: &str) -> Option<Text> {
+        self.local().value(kind, name)
+    }
+
     pub fn catalog_status(&self) -> CatalogStatus {
         let error = self.catalog.links.iter().find_map(|link| link.error.clone());
         // A broker that reaches no NameServer leaves its changes unchecked.
         let unchecked = self.catalog.unchecked.difference(&self.catalog.differing);
-        let unreported = unchecked.filter(|(kind, name)| self.needs_report(*kind, name));
+        let unreported = unchecked.filter(|(kind, name)| self.local().needs_report(*kind, name));
         let pending = unreported.chain(&self.catalog.differing).filter(|(_, name)| name != STORES);
         CatalogStatus {
             pending: pending.count() as u64,
             error: if self.supports_catalog() { error } else { Some(NO_CREDENTIALS.into()) },
-            ..self.tables.catalog.status(self.shares_users())
+            ..self.tables.catalog.status(self.config.shares_users())
         }
     }
 
@@ -101,7 +106,8 @@ impl<S: Store> Broker<S> {
             keys.first().is_some_and(|(kind, _)| !kind.is_placed())
         };
         let is_reported = state.report_save.is_none() && !has_report(&state.differing) && !has_report(&state.unchecked);
-        self.tables.catalog.version() >= version && (self.is_slave() || is_reported && self.is_catalog_committed())
+        self.tables.catalog.version() >= version
+            && (self.is_slave() || is_reported && self.local().is_catalog_committed())
     }
 
     /// Encodes one row, or a page of the rows with overrides. The value of a user is hidden (SEC-13).
@@ -166,8 +172,8 @@ impl<S: Store> Broker<S> {
 
     /// Applies a request to the user's definition and to each override.
     fn change_cluster_user(&mut self, request: &Auth<'_>) -> Result<(), Refusal> {
-        let name = Users::changed_by(request).filter(|_| self.shares_users()).ok_or_else(invalid_value)?;
-        let (access, now, own) = (Arc::clone(&self.tables.access), self.now.wall, self.local_value(Kind::User, name));
+        let name = Users::changed_by(request).filter(|_| self.config.shares_users()).ok_or_else(invalid_value)?;
+        let (access, now, own) = (Arc::clone(&self.tables.access), self.now.wall, self.local().value(Kind::User, name));
         if let Err(refusal) = self.check_owner() {
             let after = access.change_value(own.as_ref(), request, now)?;
             if !self.tables.catalog.exists() || Users::restrict(own.as_ref(), after.as_ref()) != after {
@@ -184,7 +190,7 @@ impl<S: Store> Broker<S> {
             holder.lockouts.retain(|(user, _)| user != name);
             holder.lockouts.push((name.into(), at));
             self.put_user(name, after.as_ref());
-            self.mark_catalog_changed(None);
+            self.catalog_context().mark_catalog_changed(None);
             self.catalog.unchecked.insert((Kind::User, name.into()));
             return Ok(());
         }
@@ -199,9 +205,9 @@ impl<S: Store> Broker<S> {
 
     /// Refuses to undo a lockout on this broker before the owner has passed it on to the others.
     pub(crate) fn check_lockout(&self, request: &Auth<'_>) -> Result<(), Refusal> {
-        let is_locked_out = |name: &&str| HAS_CATALOG && self.locked_out_at(Kind::User, name).is_some();
+        let is_locked_out = |name: &&str| HAS_CATALOG && self.local().locked_out_at(Kind::User, name).is_some();
         let Some(name) = Users::changed_by(request).filter(is_locked_out) else { return Ok(()) };
-        let own = self.local_value(Kind::User, name);
+        let own = self.local().value(Kind::User, name);
         let after = self.tables.access.change_value(own.as_ref(), request, self.now.wall)?;
         if Users::restrict(after.as_ref(), own.as_ref()) == after {
             return Ok(());
@@ -225,7 +231,7 @@ impl<S: Store> Broker<S> {
 
     fn define(&mut self, call: Call, row: &Row) -> Result<(), Refusal> {
         self.check_owner()?;
-        if !self.is_cataloged(row.kind, &row.name) {
+        if !self.local().is_cataloged(row.kind, &row.name) {
             return Ok(());
         }
         let mut draft = self.tables.catalog.draft(row.kind, &row.name);
@@ -293,7 +299,7 @@ impl<S: Store> Broker<S> {
         if self.tables.catalog.head().id != id && !id.is_empty() {
             (self.tables.catalog, self.tables.holder, self.catalog.role) =
                 (Catalog::default(), Holder::default(), None);
-            self.merge_catalog_head(&Head { id: id.into(), ..Head::default() });
+            self.catalog_context().merge_catalog_head(&Head { id: id.into(), ..Head::default() });
             self.create_system_topics(self.now);
         }
     }
@@ -305,7 +311,7 @@ impl<S: Store> Broker<S> {
 
     fn check_owner(&self) -> Result<(), Refusal> {
         match &*self.tables.catalog.head().owner {
-            _ if self.is_catalog_owner() => Ok(()),
+            _ if self.local().is_catalog_owner() => Ok(()),
             "" => Err(illegal("this broker has no catalog; run `skylark catalog create`")),
             owner if owner == self.config.name => Err(self.not_linked()),
             owner => Err(illegal(format!(

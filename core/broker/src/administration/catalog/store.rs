@@ -12,6 +12,7 @@ use skylark_core::wire::body::catalog::{Kind, STORES, StoreMark, SyncResponse, T
 use skylark_core::wire::body::losses::{Loss, LossCause};
 use skylark_store::{Store, Table};
 
+use super::context::CatalogContext;
 use crate::Broker;
 use crate::messaging::consume::restart::Restart;
 use crate::state::catalog::StoreState;
@@ -25,9 +26,59 @@ const MAX_RECORD_MS: u64 = 60_000;
 const RECORD_BYTES_PER_MS: u64 = 64;
 
 impl<S: Store> Broker<S> {
+    /// Advances a master's mark, and schedules its distribution.
+    pub(super) fn drive_store_mark(&mut self) {
+        self.catalog.store.deadline = None;
+        if self.is_slave() {
+            // This node has not founded its Raft group after all.
+            #[cfg(feature = "raft")]
+            if self.replication.raft.as_ref().is_some_and(|node| node.leader().is_some() && !node.is_leader()) {
+                self.catalog.opened_end = None;
+            }
+            return;
+        }
+        if self.catalog.store.mark.is_none() {
+            self.create_mark();
+        }
+        self.catalog_context().advance_store_mark();
+    }
+
+    /// Creates the first mark once the store is checked, and its ID and any loss are durable.
+    fn create_mark(&mut self) {
+        let holder = &self.tables.holder;
+        let is_durable = match self.replication.committed_tables() {
+            // The commit also proves that no later leader has made the mark that this log lacks.
+            Some(committed) => committed.holder.store_id == holder.store_id,
+            None => self.writer.saved_version(Table::Catalog) >= self.catalog.store.id_save,
+        };
+        if !is_durable || holder.name != self.config.name || !self.catalog.links.iter().any(|it| it.is_store_checked) {
+            return;
+        }
+        let (Some(id), Some(start)) = (holder.store_id.clone(), holder.store_start) else { return };
+        if let Some(loss) = self.catalog.store.loss.take() {
+            self.report_loss(loss);
+        }
+        if self.catalog.store.has_lost && self.writer.saved_version(Table::Losses) < self.writer.version(Table::Losses)
+        {
+            return;
+        }
+        let end = self.catalog.store.baseline.end.min(self.log.visible().0);
+        self.catalog.store.is_recorded = self.local().recorded_mark().is_some_and(|old| old.id == id && old.end == end);
+        self.catalog.store.mark = Some(StoreMark { id, start, end, started_at: self.statistics.started.wall.0 });
+        self.catalog.wake_links();
+    }
+
+    /// Sends the NameServers a last mark before a shutdown.
+    pub(crate) fn flush_store_mark(&mut self) {
+        self.catalog.store.mark_at = self.now.mono;
+        self.drive_catalog();
+    }
+}
+
+impl<S: Store> CatalogContext<'_, S> {
     /// Starts over after a change of the broker's role.
     pub(super) fn reset_store_state(&mut self) {
-        let is_master = !self.is_slave();
+        let is_master = !self.is_slave;
         let end = self.catalog.opened_end.take_if(|_| is_master).unwrap_or(self.log.end()).0;
         let baseline = Baseline { id: self.tables.holder.store_id.clone(), end };
         self.catalog.store = StoreState { baseline, ..StoreState::default() };
@@ -38,9 +89,9 @@ impl<S: Store> Broker<S> {
     pub(super) fn refuse_wrong_store(&mut self, response: &SyncResponse) -> bool {
         let (name, holder) = (&self.config.name, &self.tables.holder);
         let is_established = holder.name == *name && self.links.namesrvs.iter().any(|link| link.has_registered);
-        let has_master = self.is_slave() && (!self.is_raft_node() || response.masters.iter().any(|(it, _)| it == name));
+        let has_master = self.is_slave && (!self.is_raft_node || response.masters.iter().any(|(it, _)| it == name));
         if !is_established && !self.catalog.is_store_refused {
-            let expected = response.store.clone().or_else(|| self.recorded_mark());
+            let expected = response.store.clone().or_else(|| self.local().recorded_mark());
             let reason = if has_master {
                 replica_conflict(name, holder, expected.as_ref())
             } else {
@@ -57,11 +108,11 @@ impl<S: Store> Broker<S> {
     /// Compares the store with the marks of earlier masters, and gives it an ID.
     pub(super) fn check_store(&mut self, at: usize, response: &SyncResponse) {
         let link = &self.catalog.links[at];
-        if !link.is_registered || !link.is_settled || self.is_raft_follower() {
+        if !link.is_registered || !link.is_settled || self.is_raft_follower {
             return;
         }
-        let mut marks: Vec<_> = response.store.clone().into_iter().chain(self.recorded_mark()).collect();
-        if self.is_slave() {
+        let mut marks: Vec<_> = response.store.clone().into_iter().chain(self.local().recorded_mark()).collect();
+        if self.is_slave {
             let is_new = |mark: &&StoreMark| self.tables.holder.store_id.as_ref() != Some(&mark.id);
             if let Some(mark) = marks.first().filter(|mark| is_new(mark) || self.tables.holder.name != self.config.name)
             {
@@ -83,7 +134,7 @@ impl<S: Store> Broker<S> {
             };
             let loss = Loss { ranges, is_minimum: Some(true), ..Loss::new(LossCause::Store, "", "") };
             (state.has_lost, state.loss, state.mark) = (true, Some(loss), None);
-            self.restart = Some(Restart::after_loss(self.statistics.started, LogPos(end)));
+            *self.restart = Some(Restart::after_loss(self.statistics.started, LogPos(end)));
             self.losses.table.rolled_back_at = Some(self.statistics.started.wall.0);
             // The entries with which a Raft group starts are no messages.
             let start = if self.stored_count() == 0 { self.log.end().0 } else { end };
@@ -103,20 +154,7 @@ impl<S: Store> Broker<S> {
         self.catalog.store.id_save = self.writer.version(Table::Catalog);
     }
 
-    /// Advances a master's mark, and schedules its distribution.
-    pub(super) fn drive_store_mark(&mut self) {
-        self.catalog.store.deadline = None;
-        if self.is_slave() {
-            // This node has not founded its Raft group after all.
-            #[cfg(feature = "raft")]
-            if self.replication.raft.as_ref().is_some_and(|node| node.leader().is_some() && !node.is_leader()) {
-                self.catalog.opened_end = None;
-            }
-            return;
-        }
-        if self.catalog.store.mark.is_none() {
-            self.create_mark();
-        }
+    fn advance_store_mark(&mut self) {
         let (now, count) = (self.now.mono, self.stored_count());
         let state = &mut self.catalog.store;
         let Some(mark) = &mut state.mark else { return };
@@ -140,46 +178,6 @@ impl<S: Store> Broker<S> {
             state.record_ms = (2 * state.record_ms).clamp(MARK_MS, MAX_RECORD_MS);
             self.catalog.unchecked.insert((Kind::Home, STORES.into()));
         }
-    }
-
-    /// Creates the first mark once the store is checked, and its ID and any loss are durable.
-    fn create_mark(&mut self) {
-        let holder = &self.tables.holder;
-        let is_durable = match self.replication.committed_tables() {
-            // The commit also proves that no later leader has made the mark that this log lacks.
-            Some(committed) => committed.holder.store_id == holder.store_id,
-            None => self.writer.saved_version(Table::Catalog) >= self.catalog.store.id_save,
-        };
-        if !is_durable || holder.name != self.config.name || !self.catalog.links.iter().any(|it| it.is_store_checked) {
-            return;
-        }
-        let (Some(id), Some(start)) = (holder.store_id.clone(), holder.store_start) else { return };
-        if let Some(loss) = self.catalog.store.loss.take() {
-            self.report_loss(loss);
-        }
-        if self.catalog.store.has_lost && self.writer.saved_version(Table::Losses) < self.writer.version(Table::Losses)
-        {
-            return;
-        }
-        let end = self.catalog.store.baseline.end.min(self.log.visible().0);
-        self.catalog.store.is_recorded = self.recorded_mark().is_some_and(|old| old.id == id && old.end == end);
-        self.catalog.store.mark = Some(StoreMark { id, start, end, started_at: self.statistics.started.wall.0 });
-        self.catalog.wake_links();
-    }
-
-    /// Sends the NameServers a last mark before a shutdown.
-    pub(crate) fn flush_store_mark(&mut self) {
-        self.catalog.store.mark_at = self.now.mono;
-        self.drive_catalog();
-    }
-
-    /// Returns this broker's value in the row [`STORES`].
-    pub(super) fn adopted_mark(&self) -> Option<&Text> {
-        self.tables.catalog.get(Kind::Home, STORES)?.value(&self.config.name)
-    }
-
-    fn recorded_mark(&self) -> Option<StoreMark> {
-        StoreMark::decode(self.adopted_mark()?.0.as_bytes()).ok()
     }
 
     /// Returns the number of messages that this process has stored.

@@ -13,6 +13,7 @@ use skylark_core::wire::request::{Body, CatalogRequest, Request};
 use skylark_core::wire::response::Response;
 use skylark_store::Store;
 
+use super::context::CatalogContext;
 use crate::Broker;
 use crate::state::catalog::SyncLink;
 
@@ -20,18 +21,6 @@ use crate::state::catalog::SyncLink;
 const SYNC_TIMEOUT_MS: u64 = 24_000;
 
 impl<S: Store> Broker<S> {
-    /// Returns whether this broker may write the catalog. It must have compared its copy with that of a NameServer, which
-    /// would have told it of a later owner.
-    pub(super) fn is_catalog_owner(&self) -> bool {
-        self.tables.catalog.head().owner == self.config.name && self.is_current_master()
-    }
-
-    /// Returns whether this broker is the registered master of its name, and has a NameServer's rows.
-    pub(super) fn is_current_master(&self) -> bool {
-        let is_current = |link: &SyncLink| link.is_registered && link.is_settled && link.remote.is_some();
-        !self.is_slave() && self.catalog.links.iter().any(is_current)
-    }
-
     /// Returns why a registered broker is not ready.
     pub(crate) fn catalog_unready_reason(&self) -> Option<&'static str> {
         (!self.catalog.links.is_empty() && !self.catalog.has_settled || self.catalog.store.loss.is_some())
@@ -53,9 +42,9 @@ impl<S: Store> Broker<S> {
             state.differing.clear();
             state.links.resize_with(self.links.namesrvs.len(), SyncLink::default);
             state.links.iter_mut().for_each(|link| (link.remote, link.repaired, link.is_due) = (None, 0, true));
-            self.reset_store_state();
+            self.catalog_context().reset_store_state();
         }
-        (0..self.catalog.links.len()).for_each(|at| self.track_connection(at));
+        (0..self.catalog.links.len()).for_each(|at| self.catalog_context().track_connection(at));
         self.retry_deferred_rows();
         self.drive_store_mark();
         if !self.stopping && self.catalog.deferred.is_empty() {
@@ -66,33 +55,17 @@ impl<S: Store> Broker<S> {
         self.finish_catalog_waiters();
     }
 
-    fn track_connection(&mut self, at: usize) {
-        let (namesrv, link) = (&mut self.links.namesrvs[at], &mut self.catalog.links[at]);
-        if let Some(conn) = link.conn.filter(|conn| namesrv.conn() == Some(*conn))
-            && link.pending.is_some_and(|(_, deadline)| deadline <= self.now.mono)
-        {
-            namesrv.disconnect(self.now.mono);
-            self.out.push_back(Output::Close { conn });
-        }
-        if link.conn != namesrv.conn() {
-            *link = SyncLink { conn: namesrv.conn(), is_due: true, ..SyncLink::default() };
-        }
-        if namesrv.registered_version.is_some() && !link.is_registered {
-            (link.is_registered, link.is_due) = (true, true);
-        }
-    }
-
     fn start_exchange(&mut self, at: usize) {
         let link = &self.catalog.links[at];
         // A new broker registers first, which proves that its name is not taken.
         let can_start = link.is_due && link.pending.is_none() && (link.is_registered || self.tables.catalog.exists());
         let Some(conn) = link.conn.filter(|_| can_start) else { return };
-        let (with_users, is_follower) = (self.shares_users(), self.is_raft_follower());
+        let (with_users, is_follower) = (self.config.shares_users(), self.is_raft_follower());
         let mut request = SyncRequest {
             cluster: self.config.cluster.clone(),
             broker: self.config.name.clone(),
             stamp: self.tables.catalog.stamp(with_users),
-            is_owner: self.is_catalog_owner(),
+            is_owner: self.local().is_catalog_owner(),
             store: self.catalog.store.mark.clone().filter(|_| link.is_store_checked),
             initial_user: self.replaced_initial_user().filter(|_| with_users),
             ..SyncRequest::default()
@@ -125,7 +98,7 @@ impl<S: Store> Broker<S> {
             return false;
         } else if !self.stopping {
             let error = self.finish_exchange(at, response).err();
-            self.set_sync_error(at, error);
+            self.catalog_context().set_sync_error(at, error);
             self.catalog.has_settled |= self.catalog.links[at].is_settled;
             if self.catalog.links[at].watch.is_none() && response.code != Code::REQUEST_CODE_NOT_SUPPORTED {
                 let watch = Request::Catalog(CatalogRequest::Sync { sealed_by: None, body: Body(&[]) });
@@ -135,18 +108,6 @@ impl<S: Store> Broker<S> {
         self.drive_catalog();
         self.poll_register();
         true
-    }
-
-    fn set_sync_error(&mut self, at: usize, error: Option<String>) {
-        let link = &mut self.catalog.links[at];
-        let error = error.map(|error| format!("NameServer {} {error}", self.links.namesrvs[at].name));
-        if let Some(reason) = error.clone() {
-            (link.remote, link.is_settled) = (None, true);
-            if error != link.error && (self.tables.catalog.exists() || self.config.creates_catalog) {
-                self.out.push_back(Output::Event(ServerEvent::CatalogFailed { reason }));
-            }
-        }
-        link.error = error;
     }
 
     fn finish_exchange(&mut self, at: usize, response: &Response<'_>) -> Result<(), String> {
@@ -168,22 +129,22 @@ impl<S: Store> Broker<S> {
             }
             return Ok(());
         }
-        self.check_membership(&response)?;
-        if self.refuse_wrong_store(&response) {
+        self.catalog_context().check_membership(&response)?;
+        if self.catalog_context().refuse_wrong_store(&response) {
             return Ok(());
         }
-        let was_owner = self.is_catalog_owner();
+        let was_owner = self.local().is_catalog_owner();
         if !self.is_raft_follower() {
-            self.merge_catalog_head(&response.stamp.head);
+            self.catalog_context().merge_catalog_head(&response.stamp.head);
             response.rows.iter().for_each(|row| self.merge_catalog_row(row));
             response.lockouts.iter().flat_map(|lockouts| &lockouts.items).for_each(|item| self.follow_lockout(item));
         }
-        self.plan_next_exchange(at, &response);
-        if let Some(registered) = response.registered.as_ref().filter(|_| self.is_current_master()) {
+        self.catalog_context().plan_next_exchange(at, &response);
+        if let Some(registered) = response.registered.as_ref().filter(|_| self.local().is_current_master()) {
             self.follow_rename(registered);
         }
-        self.check_store(at, &response);
-        if self.is_catalog_owner() {
+        self.catalog_context().check_store(at, &response);
+        if self.local().is_catalog_owner() {
             if !was_owner {
                 self.catalog.wake_links();
                 self.adopt_own_report();
@@ -201,11 +162,64 @@ impl<S: Store> Broker<S> {
         Some(users.value(&initial.access_key).unwrap_or_default())
     }
 
+    /// Keeps the role of the owner with a store that was started under another name, unless the former name is in use.
+    fn follow_rename(&mut self, registered: &[String]) {
+        if self.tables.holder.name == self.config.name {
+            return;
+        }
+        let former = core::mem::replace(&mut self.tables.holder.name, self.config.name.clone());
+        self.catalog_context().mark_catalog_changed(None);
+        self.create_system_topics(self.now);
+        if self.tables.catalog.head().owner == former && !registered.contains(&former) {
+            self.take_ownership();
+            self.set_broker_state(&former, skylark_core::wire::body::catalog::RETIRED);
+        }
+    }
+
+    pub(super) fn take_ownership(&mut self) {
+        let head = self.tables.catalog.head().clone();
+        let head = Head { epoch: head.epoch.saturating_add(1), owner: self.config.name.clone(), ..head };
+        self.catalog_context().merge_catalog_head(&head);
+        // A new version lets a tool wait until the other servers know the owner.
+        self.set_broker_state(&self.config.name.clone(), self.local().broker_state());
+        self.adopt_own_report();
+    }
+}
+
+impl<S: Store> CatalogContext<'_, S> {
+    fn track_connection(&mut self, at: usize) {
+        let (namesrv, link) = (&mut self.links.namesrvs[at], &mut self.catalog.links[at]);
+        if let Some(conn) = link.conn.filter(|conn| namesrv.conn() == Some(*conn))
+            && link.pending.is_some_and(|(_, deadline)| deadline <= self.now.mono)
+        {
+            namesrv.disconnect(self.now.mono);
+            self.out.push_back(Output::Close { conn });
+        }
+        if link.conn != namesrv.conn() {
+            *link = SyncLink { conn: namesrv.conn(), is_due: true, ..SyncLink::default() };
+        }
+        if namesrv.registered_version.is_some() && !link.is_registered {
+            (link.is_registered, link.is_due) = (true, true);
+        }
+    }
+
+    fn set_sync_error(&mut self, at: usize, error: Option<String>) {
+        let link = &mut self.catalog.links[at];
+        let error = error.map(|error| format!("NameServer {} {error}", self.links.namesrvs[at].name));
+        if let Some(reason) = error.clone() {
+            (link.remote, link.is_settled) = (None, true);
+            if error != link.error && (self.tables.catalog.exists() || self.config.creates_catalog) {
+                self.out.push_back(Output::Event(ServerEvent::CatalogFailed { reason }));
+            }
+        }
+        link.error = error;
+    }
+
     /// Checks that this broker may take a NameServer's catalog, whose definitions replace the broker's own.
     fn check_membership(&self, response: &SyncResponse) -> Result<(), String> {
         let (own, id, name) = (&self.tables.catalog.head().id, &response.stamp.head.id, &self.config.name);
-        let is_unused = || self.tables.access.users().len() <= 1 && self.local_names(Kind::Topic).is_empty();
-        if own == id || self.is_slave() && response.is_member && !self.tables.catalog.exists() {
+        let is_unused = || self.tables.access.users().len() <= 1 && self.local().names(Kind::Topic).is_empty();
+        if own == id || self.is_slave && response.is_member && !self.tables.catalog.exists() {
             Ok(())
         } else if self.tables.catalog.exists() {
             Err(format!(
@@ -220,8 +234,8 @@ impl<S: Store> Broker<S> {
     }
 
     fn plan_next_exchange(&mut self, at: usize, response: &SyncResponse) {
-        let (now, is_follower) = (self.now.mono, self.is_raft_follower());
-        let difference = self.tables.catalog.stamp(self.shares_users()).digest ^ response.stamp.digest;
+        let (now, is_follower) = (self.now.mono, self.is_raft_follower);
+        let difference = self.tables.catalog.stamp(self.config.shares_users()).digest ^ response.stamp.digest;
         let link = &mut self.catalog.links[at];
         link.is_due |= link.remote.replace(response.stamp.clone()).is_none();
         link.pull = response.next;
@@ -241,31 +255,9 @@ impl<S: Store> Broker<S> {
             Some((_, since)) if now.ms_since(since) >= WATCH_MS => {
                 link.repaired = difference;
                 #[cfg(feature = "raft")]
-                self.distrust_tables();
+                self.replication.distrust_tables(self.writer);
             }
             Some(_) => link.is_settled = true,
         }
-    }
-
-    /// Keeps the role of the owner with a store that was started under another name, unless the former name is in use.
-    fn follow_rename(&mut self, registered: &[String]) {
-        if self.tables.holder.name == self.config.name {
-            return;
-        }
-        let former = core::mem::replace(&mut self.tables.holder.name, self.config.name.clone());
-        self.mark_catalog_changed(None);
-        self.create_system_topics(self.now);
-        if self.tables.catalog.head().owner == former && !registered.contains(&former) {
-            self.take_ownership();
-            self.set_broker_state(&former, skylark_core::wire::body::catalog::RETIRED);
-        }
-    }
-
-    pub(super) fn take_ownership(&mut self) {
-        let head = self.tables.catalog.head().clone();
-        self.merge_catalog_head(&Head { epoch: head.epoch.saturating_add(1), owner: self.config.name.clone(), ..head });
-        // A new version lets a tool wait until the other servers know the owner.
-        self.set_broker_state(&self.config.name.clone(), self.broker_state());
-        self.adopt_own_report();
     }
 }

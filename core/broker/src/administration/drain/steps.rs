@@ -38,7 +38,7 @@ impl<S: Store> Broker<S> {
             let query = DrainQuery::decode(query).map_err(|reason| bad_body("drain", &reason))?;
             obligations = self.obligations(&query.readers);
         }
-        let text = |key| self.drain_value(key).unwrap_or_default();
+        let text = |key| self.tables.topics.drain_value(key).unwrap_or_default();
         let status = DrainStatus {
             accepts_transfers: true,
             broker: self.config.name.clone(),
@@ -70,7 +70,7 @@ impl<S: Store> Broker<S> {
             }
             DrainAction::Start if self.drain_state() == DrainState::Active => self.start_drain(time),
             DrainAction::Start => self.set_drain_values(&[(SEALED_AT, "")]),
-            DrainAction::Seal if self.drain_value(SEALED_AT).is_some() => {}
+            DrainAction::Seal if self.tables.topics.drain_value(SEALED_AT).is_some() => {}
             DrainAction::Seal => self.set_drain_values(&[(SEALED_AT, time), (RECALL_EPOCH, time)]),
             DrainAction::Export => {
                 self.export_deferred(now)?;
@@ -127,9 +127,9 @@ impl<S: Store> Broker<S> {
         }
         let state = self.drain_state();
         let is_allowed = match step.action {
-            A::Retire | A::Abandon | A::Export => self.drain_value(SEALED_AT).is_some(),
+            A::Retire | A::Abandon | A::Export => self.tables.topics.drain_value(SEALED_AT).is_some(),
             A::SetOffsets | A::Start | A::AdoptLite | A::SkipHistory | A::AdoptHistory => state != DrainState::Retired,
-            A::Cancel => state != DrainState::Retired && self.drain_value(PAUSED).is_none(),
+            A::Cancel => state != DrainState::Retired && self.tables.topics.drain_value(PAUSED).is_none(),
             A::Seal | A::PauseLite => state == DrainState::Draining,
             A::ExpectLite | A::ExpectHistory => state == DrainState::Active,
             A::ListLite | A::ReleaseLite => self.is_lite_frozen(&step.topic),
@@ -215,7 +215,11 @@ impl<S: Store> Broker<S> {
     }
 
     fn moved_floor(&self, parent: &str) -> u64 {
-        self.drain_value(&[FLOOR_PREFIX, parent].concat()).and_then(|floor| floor.parse().ok()).unwrap_or(0)
+        self.tables
+            .topics
+            .drain_value(&[FLOOR_PREFIX, parent].concat())
+            .and_then(|floor| floor.parse().ok())
+            .unwrap_or(0)
     }
 
     pub(super) fn check_expects_lite(&self, parent: &str) -> Result<(), Refusal> {

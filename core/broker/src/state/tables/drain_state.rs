@@ -13,7 +13,7 @@ use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::request::{PullMessage, SendMessage, pull_flag};
 use skylark_store::Store;
 
-use super::topics::{AUTO_CREATE, DLQ, RETRY};
+use super::topics::{AUTO_CREATE, DLQ, RETRY, Topics};
 use crate::Broker;
 use crate::state::refusals::unavailable;
 
@@ -27,10 +27,35 @@ pub(crate) const FORMER_HOMES: &str = "formerHomes";
 /// Followed by a parent's name.
 pub(crate) const FLOOR_PREFIX: &str = "floor.";
 
+impl Topics {
+    pub fn drain_state(&self) -> DrainState {
+        self.drain_value(STATE).and_then(DrainState::parse).unwrap_or_default()
+    }
+
+    #[inline]
+    pub fn drain_value(&self, key: &str) -> Option<&str> {
+        self.state_attribute(DRAIN_TOPIC, key)
+    }
+
+    /// Returns a topic's attribute, or `None` without a lookup if this broker has never taken part in a drain.
+    #[inline]
+    fn state_attribute(&self, topic: &str, key: &str) -> Option<&str> {
+        if !self.has_drain_topic() {
+            return None;
+        }
+        self.get(topic)?.config.attributes.iter().find(|(name, _)| name == key).map(|(_, value)| &**value)
+    }
+}
+
+#[cold]
+pub(crate) fn lite_moving(parent: &str) -> Refusal {
+    unavailable(&format!("the lite topics of [{parent}] are moving between brokers; refresh the route, then retry"))
+}
+
 impl<S: Store> Broker<S> {
     /// Returns whether this broker is active, draining or retired.
     pub fn drain_state(&self) -> DrainState {
-        self.drain_value(STATE).and_then(DrainState::parse).unwrap_or_default()
+        self.tables.topics.drain_state()
     }
 
     /// Returns whether this broker is retired, and was not started to be read.
@@ -40,7 +65,7 @@ impl<S: Store> Broker<S> {
 
     /// Returns the brokers whose lite topics have moved to this one with their offsets.
     pub fn former_lite_homes(&self) -> impl Iterator<Item = &str> {
-        self.drain_value(FORMER_HOMES).unwrap_or_default().split_terminator(';')
+        self.tables.topics.drain_value(FORMER_HOMES).unwrap_or_default().split_terminator(';')
     }
 
     /// Returns the retired brokers that may have had a topic.
@@ -52,7 +77,7 @@ impl<S: Store> Broker<S> {
 
     /// Returns a value that changes whenever this broker's timer messages may move.
     pub(crate) fn recall_epoch(&self) -> Option<&str> {
-        self.drain_value(RECALL_EPOCH)
+        self.tables.topics.drain_value(RECALL_EPOCH)
     }
 
     /// Refuses a send to a sealed broker. Consumers and tools may still store retries and dead letters.
@@ -66,7 +91,9 @@ impl<S: Store> Broker<S> {
     pub(crate) fn is_sealed_for(&self, topic: &str) -> bool {
         self.drain_state() != DrainState::Active
             && (topic == AUTO_CREATE
-                || self.drain_value(SEALED_AT).is_some() && !topic.starts_with(RETRY) && !topic.starts_with(DLQ))
+                || self.tables.topics.drain_value(SEALED_AT).is_some()
+                    && !topic.starts_with(RETRY)
+                    && !topic.starts_with(DLQ))
     }
 
     #[cold]
@@ -77,12 +104,12 @@ impl<S: Store> Broker<S> {
 
     /// Returns whether another broker is the home of a parent's lite topics, although this one may have copies.
     pub(crate) fn is_lite_elsewhere(&self, parent: &str) -> bool {
-        matches!(self.state_attribute(parent, LITE_SINCE), Some(LITE_INCOMING | LITE_MOVED))
+        matches!(self.tables.topics.state_attribute(parent, LITE_SINCE), Some(LITE_INCOMING | LITE_MOVED))
     }
 
     /// Returns whether a parent's lite topics accept neither messages nor pops.
     pub(crate) fn is_lite_frozen(&self, parent: &str) -> bool {
-        self.is_lite_elsewhere(parent) || self.drain_value(PAUSED) == Some(parent)
+        self.is_lite_elsewhere(parent) || self.tables.topics.drain_value(PAUSED) == Some(parent)
     }
 
     /// Makes a reader look up the route if it must read elsewhere. Skylark's readers use only the home of a lite topic,
@@ -104,7 +131,9 @@ impl<S: Store> Broker<S> {
 
     /// Returns the offset of a light queue's next message. A new lite topic reuses no offset of a former home (ORD-1).
     pub(crate) fn next_light_offset(&self, name: &str) -> QueueOffset {
-        let floor = || self.drain_value(&[FLOOR_PREFIX, LiteTopic::from_queue(name)?.parent].concat())?.parse().ok();
+        let floor = || {
+            self.tables.topics.drain_value(&[FLOOR_PREFIX, LiteTopic::from_queue(name)?.parent].concat())?.parse().ok()
+        };
         let has_floor = self.tables.topics.has_drain_topic() && self.light_end(name).is_none();
         self.log.light_next_offset(name).max(has_floor.then(floor).flatten().unwrap_or(0))
     }
@@ -123,23 +152,4 @@ impl<S: Store> Broker<S> {
                     && (id == MOVED_QUEUE || IncomingQueue::list(&it.attributes).any(|queue| queue.id == id))
             })
     }
-
-    #[inline]
-    pub(crate) fn drain_value(&self, key: &str) -> Option<&str> {
-        self.state_attribute(DRAIN_TOPIC, key)
-    }
-
-    /// Returns a topic's attribute, or `None` without a lookup if this broker has never taken part in a drain.
-    #[inline]
-    pub(crate) fn state_attribute(&self, topic: &str, key: &str) -> Option<&str> {
-        if !self.tables.topics.has_drain_topic() {
-            return None;
-        }
-        self.topic_config(topic)?.attributes.iter().find(|(name, _)| name == key).map(|(_, value)| &**value)
-    }
-}
-
-#[cold]
-pub(crate) fn lite_moving(parent: &str) -> Refusal {
-    unavailable(&format!("the lite topics of [{parent}] are moving between brokers; refresh the route, then retry"))
 }

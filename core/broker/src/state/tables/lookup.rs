@@ -12,7 +12,7 @@ use skylark_store::Store;
 use skylark_store::consume_queue::TopicKey;
 
 use super::group_attributes::bound_topic;
-use super::topics::{READ, REPLY_TOPIC, RETRY, Topic, WRITE, is_system, plain_config};
+use super::topics::{READ, RETRY, Topic, WRITE, is_system_on, plain_config};
 use crate::Broker;
 use crate::state::put::TargetTopic;
 
@@ -20,11 +20,7 @@ impl<S: Store> Broker<S> {
     /// Returns whether this broker can follow a catalog. With authentication, that requires the inner credentials,
     /// because the broker could not tell its cluster's rows from forged ones.
     pub(crate) fn supports_catalog(&self) -> bool {
-        HAS_CATALOG && self.config.follows_catalog && (self.shares_users() || !self.config.auth.authentication)
-    }
-
-    pub(crate) fn shares_users(&self) -> bool {
-        self.config.auth.inner.is_some()
+        HAS_CATALOG && self.config.follows_catalog && (self.config.shares_users() || !self.config.auth.authentication)
     }
 
     /// Returns the holds that apply now.
@@ -46,10 +42,8 @@ impl<S: Store> Broker<S> {
             .collect()
     }
 
-    /// Returns whether `name` is a system topic, including the topics named after this broker and its cluster.
     pub(crate) fn is_system_topic(&self, name: &str) -> bool {
-        let cluster = name.strip_suffix(REPLY_TOPIC).unwrap_or(name);
-        is_system(name) || *name == self.config.name || *cluster == self.config.cluster
+        is_system_on(&self.config, name)
     }
 
     pub(crate) fn existing_topic(&self, name: &str) -> Result<&Topic, Refusal> {

@@ -366,6 +366,12 @@ fn check_config(config: &TopicConfig) -> Result<(), Refusal> {
     Err(Refusal::new(Code::INVALID_PARAMETER, error))
 }
 
+/// Returns whether `name` is a system topic, including the topics named after a broker and its cluster.
+pub fn is_system_on(config: &BrokerConfig, name: &str) -> bool {
+    let cluster = name.strip_suffix(REPLY_TOPIC).unwrap_or(name);
+    is_system(name) || *name == config.name || *cluster == config.cluster
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

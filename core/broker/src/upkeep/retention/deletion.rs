@@ -13,6 +13,7 @@ use skylark_core::time::Now;
 use skylark_core::wire::body::losses::{Loss, LossCause};
 use skylark_store::{Store, Table};
 
+use super::context::RetentionContext;
 use super::scan::{Budget, Pause};
 use super::{Run, Stage, Tally};
 use crate::Broker;
@@ -175,7 +176,7 @@ impl<S: Store> Broker<S> {
             Stage::Resolving => match self.read_resend_log().map_err(|pause| self.pause(now, pause)) {
                 Err(true) => Next::Wait(Stage::Resolving),
                 // The dead letters of an unread entry stay owed.
-                Ok(()) | Err(false) => Next::Continue(Stage::Planning(self.list_shares(run))),
+                Ok(()) | Err(false) => Next::Continue(Stage::Planning(self.retention_context(run).list_shares())),
             },
             Stage::Planning(mut probes) => {
                 match self.continue_plan(run, &mut probes).map_err(|pause| self.pause(now, pause)) {
@@ -185,11 +186,13 @@ impl<S: Store> Broker<S> {
                     Err(false) => self.approve_deletion(now, run, LogPos(0)),
                 }
             }
-            Stage::Starting => match self.list_claims(run).map_err(|pause| self.pause(now, pause)) {
-                Ok(()) => Next::Continue(Stage::Scanning),
-                Err(true) => Next::Wait(Stage::Starting),
-                Err(false) => self.approve_deletion(now, run, LogPos(0)),
-            },
+            Stage::Starting => {
+                match self.retention_context(run).list_claims().map_err(|pause| self.pause(now, pause)) {
+                    Ok(()) => Next::Continue(Stage::Scanning),
+                    Err(true) => Next::Wait(Stage::Starting),
+                    Err(false) => self.approve_deletion(now, run, LogPos(0)),
+                }
+            }
             Stage::Scanning => match self.continue_scan(now, run).map_err(|pause| self.pause(now, pause)) {
                 Ok(()) => self.finish_scan(now, run),
                 Err(true) => Next::Wait(Stage::Scanning),
@@ -217,7 +220,8 @@ impl<S: Store> Broker<S> {
                 if run.shares.is_empty() && self.log.kept().garbage.is_empty() {
                     return self.approve_deletion(now, run, run.limit);
                 }
-                self.record_progress(run, LogPos(0)..run.old_start);
+                let parts = LogPos(0)..run.old_start;
+                self.retention_context(run).record_progress(parts);
                 for (topic, _) in run.shares.iter().filter(|(_, share)| share.loses_recoverable) {
                     let event = ServerEvent::RecoveryEnded { topic: topic.clone(), is_for_space: true };
                     self.out.push_back(Output::Event(event));
@@ -237,12 +241,13 @@ impl<S: Store> Broker<S> {
             // The deletion has failed or was postponed, and a new run replaces it.
             Stage::Deleting { .. } if self.log.planned_deletion().is_some() => run.end(),
             Stage::Deleting { has_started: false } if !self.log.is_deletion_postponed() => {
-                self.record_progress(run, run.old_start..LogPos(u64::MAX));
+                let segments = run.old_start..LogPos(u64::MAX);
+                self.retention_context(run).record_progress(segments);
                 Next::Wait(Stage::Deleting { has_started: true })
             }
             stage @ Stage::Deleting { .. } => Next::Wait(stage),
             Stage::Counting(mut tally) => {
-                if self.count_losses(run, &mut tally).is_err_and(|pause| self.pause(now, pause)) {
+                if self.retention_context(run).count_losses(&mut tally).is_err_and(|pause| self.pause(now, pause)) {
                     return Next::Wait(Stage::Counting(tally));
                 }
                 self.report_losses(now, run, tally);
@@ -252,24 +257,13 @@ impl<S: Store> Broker<S> {
     }
 
     /// Returns whether a run may delete what a topic's new retention keeps, or what a group has claimed since the scan.
-    fn is_outdated(&mut self, run: &Run) -> bool {
+    fn is_outdated(&mut self, run: &mut Run) -> bool {
         let is_about_to_delete = matches!(
             run.stage,
             Stage::Renewing | Stage::Saving { .. } | Stage::Copying(_) | Stage::Deleting { has_started: false }
         );
         let has_new_retention = run.retention_changes != self.tables.topics.retention_changes;
         !run.is_mirrored && (has_new_retention || is_about_to_delete && self.can_lose(run) && self.take_new_claims(run))
-    }
-
-    /// Records how far the groups have read before the deletion of `range` starts. Pulls and pops skip deleted records even
-    /// before the store reports completion, so later progress does not show that a group has received them.
-    fn record_progress(&self, run: &mut Run, range: Range<LogPos>) {
-        for (_, head) in run.lost_heads.iter_mut().filter(|(at, _)| range.contains(at)) {
-            let (group, topic) = (&run.claims[head.claim].group, head.source.topic_name(self.log.queues()));
-            let popped = self.tables.offsets.in_flight_stats(group, topic, head.source.queue_id());
-            head.popped_end = popped.map_or(0, |(_, next)| next as u64);
-            head.offset = head.offset.max(self.committed_in(group, &head.source));
-        }
     }
 
     /// Arranges for the current stage to continue later. Returns `false` if the stage must give up, because its load
@@ -384,36 +378,6 @@ impl<S: Store> Broker<S> {
         Next::Continue(Stage::Deleting { has_started: false })
     }
 
-    fn count_losses(&self, run: &mut Run, tally: &mut Tally) -> Result<(), Pause> {
-        let mut budget = Budget::new();
-        while let Some((_, head)) = run.lost_heads.last() {
-            budget.spend(1)?;
-            let (first, end) = (head.offset, self.first_retained_offset(&head.source, head.offset)?);
-            let Claim { group, topic, is_hold, is_history } = &run.claims[head.claim];
-            let (name, id) = (head.source.topic_name(self.log.queues()), head.source.queue_id());
-            let popped = first as i64..end.min(head.popped_end) as i64;
-            let acknowledged = self.tables.offsets.acknowledged_in(group, name, id, popped);
-            if let count @ 1.. = end.saturating_sub(first + acknowledged as u64) {
-                let loss = tally.losses.entry(head.claim).or_insert_with(|| run.loss(group, topic, *is_history));
-                let (text, last) = (&mut loss.ranges, end - 1);
-                let comma = if text.is_empty() { "" } else { ", " };
-                _ = match head.source {
-                    _ if text.ends_with("...") => Ok(()),
-                    _ if text.len() > MAX_RANGES_LEN => write!(text, ", ..."),
-                    Source::Queue(..) => write!(text, "{comma}queue {id} offsets {first}-{last}"),
-                    Source::Light(_) => write!(text, "{comma}{name} offsets {first}-{last}"),
-                };
-                loss.messages += count as i64;
-                if *is_hold {
-                    let held = tally.held.entry(head.source.clone()).or_default();
-                    *held = (count, head.claim).max(*held);
-                }
-            }
-            run.lost_heads.pop();
-        }
-        Ok(())
-    }
-
     fn report_losses(&mut self, now: Now, run: &mut Run, tally: Tally) {
         let mut held: OrdMap<String, u64> = OrdMap::new();
         for (count, claim) in tally.held.into_values() {
@@ -444,5 +408,48 @@ impl<S: Store> Broker<S> {
             }
             self.out.push_back(Output::Event(ServerEvent::HeldMessagesDropped { topic, messages }));
         }
+    }
+}
+
+impl<S: Store> RetentionContext<'_, S> {
+    /// Records how far the groups have read before the deletion of `range` starts. Pulls and pops skip deleted records even
+    /// before the store reports completion, so later progress does not show that a group has received them.
+    fn record_progress(&mut self, range: Range<LogPos>) {
+        for (_, head) in self.run.lost_heads.iter_mut().filter(|(at, _)| range.contains(at)) {
+            let (group, topic) = (&self.run.claims[head.claim].group, head.source.topic_name(self.broker.log.queues()));
+            let popped = self.broker.tables.offsets.in_flight_stats(group, topic, head.source.queue_id());
+            head.popped_end = popped.map_or(0, |(_, next)| next as u64);
+            head.offset = head.offset.max(self.broker.committed_in(group, &head.source));
+        }
+    }
+
+    fn count_losses(&mut self, tally: &mut Tally) -> Result<(), Pause> {
+        let mut budget = Budget::new();
+        while let Some((_, head)) = self.run.lost_heads.last() {
+            budget.spend(1)?;
+            let (first, end) = (head.offset, self.broker.first_retained_offset(&head.source, head.offset)?);
+            let Claim { group, topic, is_hold, is_history } = &self.run.claims[head.claim];
+            let (name, id) = (head.source.topic_name(self.broker.log.queues()), head.source.queue_id());
+            let popped = first as i64..end.min(head.popped_end) as i64;
+            let acknowledged = self.broker.tables.offsets.acknowledged_in(group, name, id, popped);
+            if let count @ 1.. = end.saturating_sub(first + acknowledged as u64) {
+                let loss = tally.losses.entry(head.claim).or_insert_with(|| self.run.loss(group, topic, *is_history));
+                let (text, last) = (&mut loss.ranges, end - 1);
+                let comma = if text.is_empty() { "" } else { ", " };
+                _ = match head.source {
+                    _ if text.ends_with("...") => Ok(()),
+                    _ if text.len() > MAX_RANGES_LEN => write!(text, ", ..."),
+                    Source::Queue(..) => write!(text, "{comma}queue {id} offsets {first}-{last}"),
+                    Source::Light(_) => write!(text, "{comma}{name} offsets {first}-{last}"),
+                };
+                loss.messages += count as i64;
+                if *is_hold {
+                    let held = tally.held.entry(head.source.clone()).or_default();
+                    *held = (count, head.claim).max(*held);
+                }
+            }
+            self.run.lost_heads.pop();
+        }
+        Ok(())
     }
 }

@@ -21,6 +21,7 @@
 //! - Nothing that ends a claim is refused at the limit: commits, a holding group's dead letters, and deliveries of
 //!   deferred messages.
 
+mod context;
 mod deletion;
 mod erasure;
 #[cfg(not(target_family = "wasm"))]

@@ -14,6 +14,7 @@ use skylark_store::Store;
 use skylark_store::consume_queue::TopicKey;
 
 use super::Run;
+use super::context::RetentionContext;
 use super::merge::Merge;
 use super::scan::{Budget, Pause};
 use super::shares::{NOTHING, Share};
@@ -73,71 +74,83 @@ impl Run {
 }
 
 impl<S: Store> Broker<S> {
+    /// Returns whether a group has started, or moved back, at a message that the run is about to delete as not owed.
+    pub(super) fn take_new_claims(&mut self, run: &mut Run) -> bool {
+        let rewinds = self.tables.offsets.rewinds.as_mut().map(mem::take).unwrap_or_default();
+        let mut pairs = rewinds.iter().flat_map(|(group, names)| names.iter().map(move |name| (group, name)));
+        pairs.any(|(group, name)| {
+            if let Some(lite) = LiteTopic::from_queue(name) {
+                return self
+                    .retention_context(run)
+                    .is_overlooked(&claim_of(group, lite.parent, false), &Source::Light((**name).into()));
+            }
+            let claim = claim_of(group, name, false);
+            self.held_queues(name).iter().any(|(source, _)| self.retention_context(run).is_overlooked(&claim, source))
+        })
+    }
+}
+
+impl<S: Store> RetentionContext<'_, S> {
     /// Lists the queues of the holds.
-    pub(super) fn probe_holds(&self, run: &mut Run) {
-        for hold in self.active_holds() {
-            for topic in self.held_topics(hold).into_iter().filter(|topic| !self.is_system_topic(topic)) {
-                for (source, _) in self.held_queues(topic) {
-                    let from = self.uncommitted_from(&hold.group, &source);
-                    run.owed.probes.push(Probe { claim: claim_of(&hold.group, topic, true), source, from });
+    pub(super) fn probe_holds(&mut self) {
+        for hold in self.broker.active_holds() {
+            for topic in self.broker.held_topics(hold).into_iter().filter(|topic| !self.broker.is_system_topic(topic)) {
+                for (source, _) in self.broker.held_queues(topic) {
+                    let from = self.broker.uncommitted_from(&hold.group, &source);
+                    self.run.owed.probes.push(Probe { claim: claim_of(&hold.group, topic, true), source, from });
                 }
             }
         }
     }
 
-    /// Returns whether a group has started, or moved back, at a message that the run is about to delete as not owed.
-    pub(super) fn take_new_claims(&mut self, run: &Run) -> bool {
-        let rewinds = self.tables.offsets.rewinds.as_mut().map(mem::take).unwrap_or_default();
-        let mut pairs = rewinds.iter().flat_map(|(group, names)| names.iter().map(move |name| (group, name)));
-        pairs.any(|(group, name)| {
-            if let Some(lite) = LiteTopic::from_queue(name) {
-                return self.is_overlooked(run, &claim_of(group, lite.parent, false), &Source::Light((**name).into()));
-            }
-            let claim = claim_of(group, name, false);
-            self.held_queues(name).iter().any(|(source, _)| self.is_overlooked(run, &claim, source))
-        })
-    }
-
     /// Returns whether a run would delete the first message of a claim in a queue, although no setting lets it.
-    fn is_overlooked(&self, run: &Run, claim: &Claim, source: &Source) -> bool {
+    fn is_overlooked(&self, claim: &Claim, source: &Source) -> bool {
         let topic = &claim.topic;
-        let from = self.claim_start(claim, source);
-        let is_known = run.owed.offsets.get(source).is_some_and(|known| *known <= from);
-        if is_known || !self.is_owed_group(&claim.group) || !self.can_be_owed(topic) || self.can_evict(claim) {
+        let from = self.broker.claim_start(claim, source);
+        let is_known = self.run.owed.offsets.get(source).is_some_and(|known| *known <= from);
+        if is_known
+            || !self.broker.is_owed_group(&claim.group)
+            || !self.broker.can_be_owed(topic)
+            || self.broker.can_evict(claim)
+        {
             return false;
         }
         // The next run can wait for the load.
-        let Ok(first) = self.first_intact_from(source, from) else { return true };
-        let droppable = run.droppable.max(run.expired.get(topic).copied().unwrap_or_default());
-        let share = run.shares.get(topic).filter(|share| !share.is_owed_only || self.has_lite_topics(topic));
-        let survivors = share.map_or(NOTHING, |share| share.floor).min(run.limit.max(run.old_start));
+        let Ok(first) = self.broker.first_intact_from(source, from) else { return true };
+        let droppable = self.run.droppable.max(self.run.expired.get(topic).copied().unwrap_or_default());
+        let share =
+            self.run.shares.get(topic).filter(|share| !share.is_owed_only || self.broker.has_lite_topics(topic));
+        let survivors = share.map_or(NOTHING, |share| share.floor).min(self.run.limit.max(self.run.old_start));
         first.is_some_and(|(_, unit)| (droppable..survivors).contains(&unit.at))
     }
 
     /// Runs one step of the search. Returns `Ok` when it is complete.
-    pub(super) fn find_owed(&self, run: &mut Run, budget: &mut Budget) -> Result<(), Pause> {
+    pub(super) fn find_owed(&mut self, budget: &mut Budget) -> Result<(), Pause> {
         loop {
-            self.read_probes(run, budget)?;
-            self.read_lite_records(run, budget)?;
-            let Some(topic) = self.tables.topics.after(run.owed.topic.as_deref()).next() else { return Ok(()) };
+            self.read_probes(budget)?;
+            self.read_lite_records(budget)?;
+            let Some(topic) = self.broker.tables.topics.after(self.run.owed.topic.as_deref()).next() else {
+                return Ok(());
+            };
             budget.spend(1)?;
             let name = &topic.config.name;
-            run.owed.topic = Some(name.clone());
-            if self.can_be_owed(name) {
-                self.probe_topic(run, name, topic.key, budget);
+            self.run.owed.topic = Some(name.clone());
+            if self.broker.can_be_owed(name) {
+                self.probe_topic(name, topic.key, budget);
             }
         }
     }
 
     /// Lists the queues of a topic that have owed messages, each for the group that is furthest behind.
-    fn probe_topic(&self, run: &mut Run, topic: &str, key: TopicKey, budget: &mut Budget) {
-        let queues = self.log.queues();
-        let offsets = &self.tables.offsets;
+    fn probe_topic(&mut self, topic: &str, key: TopicKey, budget: &mut Budget) {
+        let queues = self.broker.log.queues();
+        let offsets = &self.broker.tables.offsets;
         // The messages beyond a shortened retention are still owed if it is undone.
-        let is_in_recovery = self.is_in_recovery(topic);
-        let start = |id| if is_in_recovery { queues.bounds(key, id) } else { self.known_bounds(key, id) }.min;
-        let mut behind: Vec<_> = self.held_queues(topic).into_iter().map(|(source, end)| (source, end, None)).collect();
-        for group in self.owed_groups(topic) {
+        let is_in_recovery = self.broker.is_in_recovery(topic);
+        let start = |id| if is_in_recovery { queues.bounds(key, id) } else { self.broker.known_bounds(key, id) }.min;
+        let mut behind: Vec<_> =
+            self.broker.held_queues(topic).into_iter().map(|(source, end)| (source, end, None)).collect();
+        for group in self.broker.owed_groups(topic) {
             _ = budget.spend(1);
             let committed = offsets.queue_offsets(group, topic);
             for (source, from, owner) in &mut behind {
@@ -150,75 +163,86 @@ impl<S: Store> Broker<S> {
         }
         for (source, from, group) in behind {
             let from = from.max(start(source.queue_id()));
-            run.owed.probes.extend(group.map(|group| Probe { claim: claim_of(group, topic, false), source, from }));
+            self.run.owed.probes.extend(group.map(|group| Probe {
+                claim: claim_of(group, topic, false),
+                source,
+                from,
+            }));
         }
-        let has_lite_topics = self.has_lite_topics(topic);
-        if !has_lite_topics && !self.awaits_first_reader(topic) {
+        let has_lite_topics = self.broker.has_lite_topics(topic);
+        if !has_lite_topics && !self.broker.awaits_first_reader(topic) {
             return;
         }
         let sources = (0..queues.queue_count(key)).map(|id| Source::Queue(key, id));
-        let first = |source| (self.owed_from("", &source).max(start(source.queue_id())), source);
+        let first = |source| (self.broker.owed_from("", &source).max(start(source.queue_id())), source);
         let sources: Vec<_> = sources.map(first).map(|(from, source)| (source, from)).collect();
         if !has_lite_topics {
             let probe = |(source, from)| Probe { claim: claim_of("", topic, false), source, from };
-            run.owed.probes.extend(sources.iter().cloned().map(probe));
-            run.owed.without_group.insert(topic.into(), sources);
+            self.run.owed.probes.extend(sources.iter().cloned().map(probe));
+            self.run.owed.without_group.insert(topic.into(), sources);
             return;
         }
-        for group in offsets.groups_of_topic(topic).filter(|group| self.is_owed_group(group)) {
+        for group in offsets.groups_of_topic(topic).filter(|group| self.broker.is_owed_group(group)) {
             if let Some((name, position)) = offsets.light.backlog(group, topic).and_then(|it| it.lagging().next()) {
                 let source = Source::Light((&**name).into());
-                run.owed.probes.push(Probe { claim: claim_of(group, topic, false), source, from: position.offset });
+                self.run.owed.probes.push(Probe {
+                    claim: claim_of(group, topic, false),
+                    source,
+                    from: position.offset,
+                });
             }
         }
         // History outlasts the segments whether it is owed or not.
-        let is_history = self.tables.topics.get(topic).is_some_and(|it| self.is_history(it.policy.retention()));
-        if !is_history || !self.can_lose(run) || !self.replicas_can_keep() {
-            run.owed.lite = Some((Merge::new(sources), 0));
+        let is_history =
+            self.broker.tables.topics.get(topic).is_some_and(|it| self.broker.is_history(it.policy.retention()));
+        if !is_history || !self.broker.can_lose(self.run) || !self.broker.replicas_can_keep() {
+            self.run.owed.lite = Some((Merge::new(sources), 0));
         }
     }
 
-    fn read_probes(&self, run: &mut Run, budget: &mut Budget) -> Result<(), Pause> {
-        while let Some(Probe { source, from, .. }) = run.owed.probes.last() {
+    fn read_probes(&mut self, budget: &mut Budget) -> Result<(), Pause> {
+        while let Some(Probe { source, from, .. }) = self.run.owed.probes.last() {
             budget.spend(1)?;
-            let found = self.first_intact_from(source, *from)?;
-            let (Some(Probe { claim, source, .. }), Some((offset, unit))) = (run.owed.probes.pop(), found) else {
+            let found = self.broker.first_intact_from(source, *from)?;
+            let (Some(Probe { claim, source, .. }), Some((offset, unit))) = (self.run.owed.probes.pop(), found) else {
                 continue;
             };
-            let first = run.owed.offsets.entry(source.clone()).or_insert(offset);
+            let first = self.run.owed.offsets.entry(source.clone()).or_insert(offset);
             *first = offset.min(*first);
             // Lite topics have no count of their bytes.
             if let (Source::Light(name), true) = (&source, claim.is_hold) {
-                let end = self.log.light_state(name).map_or(0, |state| state.max);
-                let count = end.saturating_sub(offset.max(self.log.kept().offset_before(name, run.old_start)));
-                let share = run.shares.entry(claim.topic.clone()).or_insert_with(Share::unclaimed);
+                let end = self.broker.log.light_state(name).map_or(0, |state| state.max);
+                let count =
+                    end.saturating_sub(offset.max(self.broker.log.kept().offset_before(name, self.run.old_start)));
+                let share = self.run.shares.entry(claim.topic.clone()).or_insert_with(Share::unclaimed);
                 share.due = share.due.max(count * u64::from(unit.size));
             }
             let queue = (!claim.group.is_empty()).then_some((source, offset));
-            run.add_owed(OwedMessage { at: unit.at, claim, queue });
+            self.run.add_owed(OwedMessage { at: unit.at, claim, queue });
         }
         Ok(())
     }
 
     /// Reads the records of a topic with lite topics up to the first one that is owed.
-    fn read_lite_records(&self, run: &mut Run, budget: &mut Budget) -> Result<(), Pause> {
-        let due_end = run.limit.max(run.plan.for_cap).max(run.old_start);
-        let Some((records, later)) = &mut run.owed.lite else { return Ok(()) };
-        let topic = run.owed.topic.clone().unwrap_or_default();
+    fn read_lite_records(&mut self, budget: &mut Budget) -> Result<(), Pause> {
+        let due_end = self.run.limit.max(self.run.plan.for_cap).max(self.run.old_start);
+        let Some((records, later)) = &mut self.run.owed.lite else { return Ok(()) };
+        let topic = self.run.owed.topic.clone().unwrap_or_default();
         let mut found = None;
         while found.is_none() && *later < LATER_LITE_RECORDS {
-            let Some((unit, slice)) = self.peek_merged(records, LogPos(0)..NOTHING, budget)? else { break };
+            let Some((unit, slice)) = self.broker.peek_merged(records, LogPos(0)..NOTHING, budget)? else { break };
             *later += usize::from(unit.at >= due_end);
-            found = slice.and_then(|slice| Some((unit.at, self.lite_claim(&Record::parse(slice.as_ref()).ok()?.0)?)));
+            found = slice
+                .and_then(|slice| Some((unit.at, self.broker.lite_claim(&Record::parse(slice.as_ref()).ok()?.0)?)));
             if found.is_none() {
                 records.advance();
             }
         }
-        if let (Some((records, _)), Some((at, (group, queue)))) = (run.owed.lite.take(), found) {
+        if let (Some((records, _)), Some((at, (group, queue)))) = (self.run.owed.lite.take(), found) {
             if group.is_empty() {
-                run.owed.without_group.insert(topic.clone(), records.into_offsets());
+                self.run.owed.without_group.insert(topic.clone(), records.into_offsets());
             }
-            run.add_owed(OwedMessage { at, claim: claim_of(&group, &topic, false), queue });
+            self.run.add_owed(OwedMessage { at, claim: claim_of(&group, &topic, false), queue });
         }
         Ok(())
     }

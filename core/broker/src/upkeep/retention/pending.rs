@@ -216,7 +216,7 @@ impl<S: Store> Broker<S> {
         timer.rolled_end = timer.topic.map_or(0, |topic| self.log.queues().next_offset(topic, 0));
         // A node of protocol version 3 does not derive this mark from the copy.
         #[cfg(feature = "raft")]
-        if let Some(leader) = self.leader_state() {
+        if let Some(leader) = self.replication.leader_state() {
             leader.put(Row::TimerMark(usize::MAX), Change::TimerMark(TimerMark::carried(offset)));
         }
         Ok(())

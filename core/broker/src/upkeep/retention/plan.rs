@@ -17,6 +17,7 @@ use skylark_store::consume_queue::TopicKey;
 use skylark_store::kept::{Part, queue_name};
 
 use super::Run;
+use super::context::RetentionContext;
 use super::measure::MIN_GROWTH_BYTES;
 use super::owed::claim_of;
 use super::scan::{Budget, Pause};
@@ -35,66 +36,6 @@ impl Run {
 }
 
 impl<S: Store> Broker<S> {
-    /// Lists the topics that may keep records, and returns the queues in which to find the first unexpired message.
-    pub(super) fn list_shares(&self, run: &mut Run) -> Vec<(TopicKey, u32)> {
-        let topics = &self.committed_tables().topics;
-        let kept = self.log.kept();
-        let is_deleting = run.limit > run.old_start;
-        let mut probes = Vec::new();
-        if run.is_measuring {
-            self.probe_holds(run);
-        }
-        for part in kept.parts() {
-            if !run.shares.contains_key(&part.topic) {
-                // If nothing expires, an erasure has made parts of messages that stay until space is short.
-                let stays = !self.config.retention.expires
-                    && topics.get(&part.topic).is_some()
-                    && self.holders(&part.topic).is_empty();
-                run.shares.insert(part.topic.clone(), if stays { Share::default() } else { Share::unclaimed() });
-            }
-        }
-        let by_age = self.expired_start(run);
-        let has_retentions = topics.has_retentions() || self.tables.topics.has_retentions();
-        for topic in topics.after(None).take_while(|_| has_retentions) {
-            let (name, policy) = (&topic.config.name, topic.policy);
-            if self.is_system_topic(name) || !is_deleting && !run.shares.contains_key(name) {
-                continue;
-            }
-            let expired_by = |retention| self.expired_by(retention, name, policy.arrived_at, by_age);
-            let Retentions { current, previous } = self.retentions_of(name);
-            let mut expired = expired_by(current);
-            if planted(Bug::ConsumedHistoryDeleted) && current.ms.is_some() && current != Retention::FOREVER {
-                expired = expired.max(self.consumed_parts_end(name));
-            }
-            // Moved lite messages keep their store times, so a search by time in their parent could skip newer ones.
-            let can_search = is_deleting
-                && policy.reserve_ms.is_some()
-                && !(self.tables.topics.has_drain_topic() && self.log.light_count(Some(name)) > 0)
-                && self.tables.topics.get(name).is_some_and(|live| live.policy == policy);
-            let ids = 0..if can_search { self.log.queues().queue_count(topic.key) } else { 0 };
-            probes.extend(ids.map(|id| (topic.key, id)));
-            let floor = if can_search { NOTHING } else { expired };
-            run.shares.insert(
-                name.clone(),
-                Share {
-                    floor,
-                    expired,
-                    has_retention: current.is_set(),
-                    is_history: self.is_history(current),
-                    size_limit: current.bytes,
-                    previous: previous.map(|previous| Previous {
-                        expired: expired_by(previous),
-                        size_limit: previous.bytes,
-                        is_history: self.is_history(previous),
-                        is_owed_expiring: previous.is_set() || self.config.retention.expires_owed(),
-                    }),
-                    ..Share::default()
-                },
-            );
-        }
-        probes
-    }
-
     /// Returns the start of the first segment that a run does not delete for its age.
     pub(super) fn expired_start(&self, run: &Run) -> LogPos {
         match run.plan.disk_reason {
@@ -111,26 +52,6 @@ impl<S: Store> Broker<S> {
         let is_old = |part: &&Part| part.newest.0.max(arrived_at) < self.now.wall.0.saturating_sub(age);
         let expired = self.log.kept().parts_of(topic).take_while(is_old).last().map_or(LogPos(0), |part| part.id.to);
         if by_age > self.log.start() && age <= self.default_retention_ms() { expired.max(by_age) } else { expired }
-    }
-
-    /// Records in each share what the topic's retention and the settings allow for its owed records.
-    fn apply_settings(&self, run: &mut Run) {
-        let policy = &self.config.retention;
-        let by_age = self.expired_start(run);
-        let is_for_cap = run.plan.for_cap.max(run.plan.for_headroom) > run.old_start;
-        for (name, share) in &mut run.shares {
-            let own = self.committed_tables().topics.get(name).map(|topic| topic.policy).unwrap_or_default();
-            if !run.is_measuring {
-                // Only a run that has searched can count a loss, so every kept record stays until then.
-                share.owed = Some(LogPos(0));
-                continue;
-            }
-            if policy.expires_owed() && !share.has_retention {
-                share.expired = share.expired.max(self.expired_by(Retention::default(), name, own.arrived_at, by_age));
-            }
-            share.is_owed_expiring = own.has_retention() || policy.expires_owed();
-            share.is_owed_evictable = policy.evicts_owed() || is_for_cap && self.can_evict(&claim_of("", name, false));
-        }
     }
 
     /// Returns the end of a topic's parts if every group has committed them.
@@ -164,7 +85,7 @@ impl<S: Store> Broker<S> {
             probes.pop();
         }
         if run.is_measuring {
-            self.find_owed(run, &mut budget)?;
+            self.retention_context(run).find_owed(&mut budget)?;
         }
         let has_claims = run.shares.values().any(|share| share.has_claim(run.limit)) || !self.log.kept().is_empty();
         let needs_sizes = has_claims || !run.owed.oldest.is_empty() || self.tables.topics.has_retentions();
@@ -181,19 +102,20 @@ impl<S: Store> Broker<S> {
             run.shares.clear();
             return Ok(());
         }
-        self.apply_settings(run);
+        self.retention_context(run).apply_settings();
         self.check_copy_space();
         // A segment is deleted only after its copy, so a run copies at most about one segment.
-        let ((mut shares, mut history), segment) = (self.divide_space(run), self.log.segment_size());
+        let ((mut shares, mut history), segment) =
+            (self.retention_context(run).divide_space(), self.log.segment_size());
         let copied: u64 =
             shares.values().filter(|share| share.floor < run.limit && !share.is_blocking).map(|share| share.due).sum();
         if run.plan.for_headroom > run.old_start && (copied > segment / 2 || self.retention.missing_bytes > 0) {
             // Only a send that waits can make history yield, and a copy of it would free too little.
             (run.plan.for_headroom, run.limit) = (LogPos(0), run.old_start);
-            (shares, history) = self.divide_space(run);
+            (shares, history) = self.retention_context(run).divide_space();
         } else if run.limit > run.old_start.plus(segment) && (copied > segment || self.retention.missing_bytes > 0) {
             (run.limit, run.is_partial) = (run.old_start.plus(segment), true);
-            (shares, history) = self.divide_space(run);
+            (shares, history) = self.retention_context(run).divide_space();
         }
         let expiring = shares.iter().filter(|(_, share)| share.is_owed_expiring);
         run.expired = expiring.map(|(name, share)| (name.clone(), share.expired)).collect();
@@ -220,31 +142,117 @@ impl<S: Store> Broker<S> {
                 || self.committed_tables().deleted.was_deleted_after(parent, part.id.from)
         })
     }
+}
+
+impl<S: Store> RetentionContext<'_, S> {
+    /// Lists the topics that may keep records, and returns the queues in which to find the first unexpired message.
+    pub(super) fn list_shares(&mut self) -> Vec<(TopicKey, u32)> {
+        let topics = &self.broker.committed_tables().topics;
+        let kept = self.broker.log.kept();
+        let is_deleting = self.run.limit > self.run.old_start;
+        let mut probes = Vec::new();
+        if self.run.is_measuring {
+            self.probe_holds();
+        }
+        for part in kept.parts() {
+            if !self.run.shares.contains_key(&part.topic) {
+                // If nothing expires, an erasure has made parts of messages that stay until space is short.
+                let stays = !self.broker.config.retention.expires
+                    && topics.get(&part.topic).is_some()
+                    && self.broker.holders(&part.topic).is_empty();
+                self.run.shares.insert(part.topic.clone(), if stays { Share::default() } else { Share::unclaimed() });
+            }
+        }
+        let by_age = self.broker.expired_start(self.run);
+        let has_retentions = topics.has_retentions() || self.broker.tables.topics.has_retentions();
+        for topic in topics.after(None).take_while(|_| has_retentions) {
+            let (name, policy) = (&topic.config.name, topic.policy);
+            if self.broker.is_system_topic(name) || !is_deleting && !self.run.shares.contains_key(name) {
+                continue;
+            }
+            let expired_by = |retention| self.broker.expired_by(retention, name, policy.arrived_at, by_age);
+            let Retentions { current, previous } = self.broker.retentions_of(name);
+            let mut expired = expired_by(current);
+            if planted(Bug::ConsumedHistoryDeleted) && current.ms.is_some() && current != Retention::FOREVER {
+                expired = expired.max(self.broker.consumed_parts_end(name));
+            }
+            // Moved lite messages keep their store times, so a search by time in their parent could skip newer ones.
+            let can_search = is_deleting
+                && policy.reserve_ms.is_some()
+                && !(self.broker.tables.topics.has_drain_topic() && self.broker.log.light_count(Some(name)) > 0)
+                && self.broker.tables.topics.get(name).is_some_and(|live| live.policy == policy);
+            let ids = 0..if can_search { self.broker.log.queues().queue_count(topic.key) } else { 0 };
+            probes.extend(ids.map(|id| (topic.key, id)));
+            let floor = if can_search { NOTHING } else { expired };
+            self.run.shares.insert(
+                name.clone(),
+                Share {
+                    floor,
+                    expired,
+                    has_retention: current.is_set(),
+                    is_history: self.broker.is_history(current),
+                    size_limit: current.bytes,
+                    previous: previous.map(|previous| Previous {
+                        expired: expired_by(previous),
+                        size_limit: previous.bytes,
+                        is_history: self.broker.is_history(previous),
+                        is_owed_expiring: previous.is_set() || self.broker.config.retention.expires_owed(),
+                    }),
+                    ..Share::default()
+                },
+            );
+        }
+        probes
+    }
+
+    /// Records in each share what the topic's retention and the settings allow for its owed records.
+    fn apply_settings(&mut self) {
+        let policy = &self.broker.config.retention;
+        let by_age = self.broker.expired_start(self.run);
+        let is_for_cap = self.run.plan.for_cap.max(self.run.plan.for_headroom) > self.run.old_start;
+        for (name, share) in &mut self.run.shares {
+            let own = self.broker.committed_tables().topics.get(name).map(|topic| topic.policy).unwrap_or_default();
+            if !self.run.is_measuring {
+                // Only a run that has searched can count a loss, so every kept record stays until then.
+                share.owed = Some(LogPos(0));
+                continue;
+            }
+            if policy.expires_owed() && !share.has_retention {
+                share.expired =
+                    share.expired.max(self.broker.expired_by(Retention::default(), name, own.arrived_at, by_age));
+            }
+            share.is_owed_expiring = own.has_retention() || policy.expires_owed();
+            share.is_owed_evictable =
+                policy.evicts_owed() || is_for_cap && self.broker.can_evict(&claim_of("", name, false));
+        }
+    }
 
     /// Returns the shares of a run with their final floors.
-    fn divide_space(&self, run: &Run) -> (OrdMap<String, Share>, History) {
-        let (newest, over_cap) = self.log.cap_shortage();
+    fn divide_space(&self) -> (OrdMap<String, Share>, History) {
+        let (newest, over_cap) = self.broker.log.cap_shortage();
         let space = Space {
-            plan: &run.plan,
-            old_start: run.old_start,
-            limit: run.limit,
-            droppable: run.droppable,
-            log: self.log.start()..self.log.end(),
-            segment: self.log.segment_size(),
-            kept: self.log.kept(),
-            released: self.log.released(),
-            topic_bytes: &|name, range| Some(self.log.topic_bytes_in(self.log.queues().topic_key(name)?, range)),
+            plan: &self.run.plan,
+            old_start: self.run.old_start,
+            limit: self.run.limit,
+            droppable: self.run.droppable,
+            log: self.broker.log.start()..self.broker.log.end(),
+            segment: self.broker.log.segment_size(),
+            kept: self.broker.log.kept(),
+            released: self.broker.log.released(),
+            topic_bytes: &|name, range| {
+                Some(self.broker.log.topic_bytes_in(self.broker.log.queues().topic_key(name)?, range))
+            },
             newest,
-            over_cap: if run.plan.for_cap > run.old_start { over_cap } else { 0 },
-            pending_bytes: self.pending_bytes(TIMER_TOPIC) + self.pending_bytes(SCHEDULE_TOPIC),
-            is_slave: self.is_slave() && !self.is_raft_node(),
-            keeps_history: self.config.when_log_full != WhenLogFull::DropOldest,
-            is_for_age: self.expired_start(run).max(run.plan.for_age) > run.old_start,
-            has_retentions: self.tables.topics.has_retentions(),
-            max_log_bytes: self.config.max_log_bytes,
-            can_force: self.config.retention.can_force(),
-            missing_bytes: self.retention.missing_bytes,
+            over_cap: if self.run.plan.for_cap > self.run.old_start { over_cap } else { 0 },
+            pending_bytes: self.broker.pending_bytes(TIMER_TOPIC) + self.broker.pending_bytes(SCHEDULE_TOPIC),
+            is_slave: self.broker.is_slave() && !self.broker.is_raft_node(),
+            keeps_history: self.broker.config.when_log_full != WhenLogFull::DropOldest,
+            is_for_age: self.broker.expired_start(self.run).max(self.run.plan.for_age) > self.run.old_start,
+            has_retentions: self.broker.tables.topics.has_retentions(),
+            max_log_bytes: self.broker.config.max_log_bytes,
+            can_force: self.broker.config.retention.can_force(),
+            missing_bytes: self.broker.retention.missing_bytes,
         };
-        space.divide(run.shares.clone())
+        space.divide(self.run.shares.clone())
     }
 }

@@ -14,6 +14,7 @@ use skylark_core::time::{Now, Unix};
 use skylark_store::consume_queue::CqUnit;
 use skylark_store::{CacheMiss, Store};
 
+use super::context::RetentionContext;
 use super::owed::{Owed, claim_of};
 use super::shares::Share;
 use super::space::History;
@@ -134,76 +135,6 @@ impl<S: Store> Broker<S> {
         run.plan.disk_reason != Reason::Leader && (!self.is_slave() || self.is_raft_node())
     }
 
-    /// Lists the queues that the scan must read. A run that deletes nothing still measures the holds.
-    pub(super) fn list_claims(&self, run: &mut Run) -> Result<(), Pause> {
-        let queues = self.log.queues();
-        if let History::Blocks(topic) = &run.history
-            && let Some(key) = queues.topic_key(topic)
-        {
-            let claim = Claim { group: String::new(), topic: topic.clone(), is_hold: false, is_history: true };
-            let queue = Some((Source::Queue(key, 0), 0));
-            run.blocker = Some(Blocker { at: run.old_start, claim, queue, is_released: false, is_at_start: true });
-            run.limit = run.old_start;
-        }
-        let is_deciding = (run.limit > run.old_start || run.has_drops) && run.plan.disk_reason != Reason::Leader;
-        // A slave that deletes before its master can drop history, which a promotion must report.
-        if is_deciding && !run.is_mirrored {
-            let lite_cutoff = self.lite_cutoff(run)?;
-            self.list_histories(run);
-            self.list_owed(run, lite_cutoff);
-        }
-        // The scan starts with the last head, so an error names a hold rather than another group in the same segment.
-        for hold in self.active_holds() {
-            for topic in self.held_topics(hold) {
-                self.add_heads(run, claim_of(&hold.group, topic, true), self.queue_starts(topic));
-            }
-        }
-        for key in HOLDING_TOPICS.into_iter().filter_map(|name| queues.topic_key(name)).filter(|_| is_deciding) {
-            run.deferred.extend((0..queues.queue_count(key)).map(|id| ((key, id), 0)));
-        }
-        Ok(())
-    }
-
-    /// Returns a store time after which no lite message is in the due segments. A group can lag in millions of lite topics,
-    /// so the scan selects them by the time of their oldest unconsumed message.
-    fn lite_cutoff(&self, run: &Run) -> Result<Unix, CacheMiss> {
-        // Moved lite messages keep their store times, so the log of their new home is not ordered by time.
-        let is_ordered = !self.tables.topics.has_drain_topic();
-        let is_useful = is_ordered && run.limit > run.old_start && self.tables.offsets.light.count() > 0;
-        let first_kept = if is_useful { self.log.record_at(run.limit)? } else { None };
-        Ok(first_kept.and_then(|slice| Some(Record::parse(slice.as_ref()).ok()?.0.stored_at)).unwrap_or(Unix(i64::MAX)))
-    }
-
-    /// Lists the claims on each topic whose oldest owed message is due and may not be copied.
-    fn list_owed(&self, run: &mut Run, lite_cutoff: Unix) {
-        let offsets = &self.tables.offsets;
-        let due_end = run.limit.max(run.plan.for_cap).max(run.old_start);
-        for (topic, oldest) in mem::take(&mut run.owed.oldest) {
-            let is_copied = run.shares.get(&topic).is_some_and(|share| share.floor <= oldest.at && !share.is_blocking);
-            if oldest.at >= due_end || is_copied || !self.can_be_owed(&topic) {
-                continue;
-            }
-            if let Some(sources) = run.owed.without_group.remove(&topic) {
-                self.add_heads(run, claim_of("", &topic, false), sources);
-            }
-            let groups = offsets.groups_of_topic(&topic).chain(self.retry_group_without_offset(&topic));
-            for group in groups.filter(|group| self.is_owed_group(group) && !self.has_hold(group, &topic)) {
-                let mut sources = self.lagging_light_queues(group, &topic, lite_cutoff);
-                if offsets.queue_offsets(group, &topic).is_some() || offsets.light.backlog(group, &topic).is_none() {
-                    sources.extend(self.queue_starts(&topic));
-                }
-                // The cutoff misses a lite message if the clock was set back after it.
-                let is_missing = |(source, _): &(Source, _)| sources.iter().all(|(listed, _)| listed != source);
-                sources.extend(oldest.queue.clone().filter(|queue| oldest.claim.group == group && is_missing(queue)));
-                self.add_heads(run, claim_of(group, &topic, false), sources);
-            }
-        }
-        // Light queues that are not lite topics cannot be copied.
-        for group in offsets.light.groups_of_parent("").filter(|group| self.is_owed_group(group)) {
-            self.add_heads(run, claim_of(group, "", false), self.lagging_light_queues(group, "", lite_cutoff));
-        }
-    }
-
     /// Returns the light queues of a parent in which a group has no hold, and has not consumed a message from before `cutoff`.
     fn lagging_light_queues(&self, group: &str, parent: &str, cutoff: Unix) -> Vec<(Source, QueueOffset)> {
         let lagging = self.tables.offsets.light.backlog(group, parent).into_iter().flat_map(Backlog::lagging);
@@ -214,40 +145,6 @@ impl<S: Store> Broker<S> {
 
     fn queue_starts(&self, topic: &str) -> Vec<(Source, QueueOffset)> {
         self.held_queues(topic).into_iter().map(|(source, _)| (source, 0)).collect()
-    }
-
-    /// Adds a claim with the first message that it covers in each queue, at or after the given offset.
-    fn add_heads(&self, run: &mut Run, claim: Claim, sources: Vec<(Source, QueueOffset)>) {
-        let count = run.heads.len();
-        for (source, from) in sources {
-            let offset = from.max(self.claim_start(&claim, &source));
-            if !matches!(source, Source::Queue(topic, id) if offset >= self.log.queues().bounds(topic, id).max) {
-                run.heads.push(Head { claim: run.claims.len(), source, offset, popped_end: QueueOffset::MAX });
-            }
-        }
-        if run.heads.len() > count {
-            run.claims.push(claim);
-        }
-    }
-
-    /// Lists the queues of the topics whose history a run may shorten before its retention ends.
-    fn list_histories(&self, run: &mut Run) {
-        let (topics, is_slave) = (&self.tables.topics, !self.can_lose(run));
-        for topic in topics.after(None).take_while(|_| topics.has_retentions()) {
-            let (name, key) = (&topic.config.name, topic.key);
-            // A slave without kept records has no shares, and keeps nothing.
-            let is_dropped = || is_slave && self.is_history(topic.policy.retention()) && !self.is_system_topic(name);
-            if run.shares.get(name).map_or_else(is_dropped, Share::loses_history) {
-                let claim = run.claims.len();
-                run.heads.extend((0..self.log.queues().queue_count(key)).map(|id| Head {
-                    claim,
-                    source: Source::Queue(key, id),
-                    offset: self.expired_end(key, id),
-                    popped_end: QueueOffset::MAX,
-                }));
-                run.claims.push(Claim { group: String::new(), topic: name.clone(), is_hold: false, is_history: true });
-            }
-        }
     }
 
     /// Returns whether an evictable message in a topic without a group makes a bridge wait for a reader. `maxLogBytes` may
@@ -270,93 +167,12 @@ impl<S: Store> Broker<S> {
     /// Runs one step of a scan. Returns `Ok` when the scan is complete.
     pub(super) fn continue_scan(&mut self, now: Now, run: &mut Run) -> Result<(), Pause> {
         let mut budget = Budget::new();
-        while let Some(head) = run.heads.last_mut() {
-            budget.spend(1)?;
-            let (offset, unit) = self.first_retained_from(&head.source, head.offset)?;
-            // The entry of a corrupt record has no position.
-            if unit.is_some_and(|unit| unit.size == 0) {
-                head.offset = offset + 1;
-                continue;
-            }
-            let claim = run.claims[head.claim].clone();
-            let share = run.share(&claim.topic).cloned().unwrap_or_else(Share::unclaimed);
-            let expired = run.expired.get(&claim.topic).copied().filter(|_| !claim.is_hold).unwrap_or_default();
-            let unit = match unit {
-                Some(unit) if claim.is_history => {
-                    if unit.at < share.floor.min(run.limit.max(run.old_start)) {
-                        run.lost_heads.extend(run.heads.last().map(|head| (unit.at, Head { offset, ..head.clone() })));
-                    }
-                    None
-                }
-                unit => unit,
-            };
-            let droppable = match unit {
-                Some(unit) => self.droppable_end(run, &claim, unit.at)?.max(expired).max(run.old_start),
-                None => run.old_start,
-            };
-            let survives = run.is_mirrored || unit.is_some_and(|unit| unit.at >= share.floor);
-            // The copy of a few messages is retried, because a browser frees its space late.
-            let is_retried = |share: &Share| {
-                let is_small = share.due <= QUOTA_RESERVED_BYTES as u64 || self.retention.missing_bytes == 0;
-                !claim.is_hold && self.log.store().is_over_quota() && is_small
-            };
-            let is_blocking = run.shares.get(&claim.topic).is_some_and(|share| share.is_blocking && !is_retried(share));
-            let is_obstacle = is_blocking || !survives && share.floor > run.old_start;
-            let bridge = match unit.filter(|unit| is_obstacle && unit.at.max(droppable) < run.plan.for_cap) {
-                Some(_) if claim.is_hold => Some(String::new()),
-                Some(unit) => Some(self.bridge_of(unit.at)?),
-                None => None,
-            };
-            let (Some(head), Some(CqUnit { at, .. })) = (run.heads.pop(), unit) else { continue };
-            if claim.is_hold {
-                run.floors.entry(claim.group.clone()).and_modify(|floor| *floor = at.min(*floor)).or_insert(at);
-            }
-            let (segment, queue) = (self.segment_start(at.max(droppable)), (head.source.clone(), offset));
-            if let Some(bridge) = bridge {
-                run.add_obstacle(segment, claim.clone(), queue.clone(), bridge);
-            }
-            // A kept record yields only if the oldest segment would.
-            let keeps_part = !survives && (expired..run.old_start).contains(&at) && droppable == run.old_start;
-            if let Some(share) = run.shares.get_mut(&claim.topic).filter(|_| keeps_part) {
-                share.floor = share.floor.min(at);
-            }
-            // Without a group, a topic's own retention is the expected end of its messages.
-            let has_retention = || self.tables.topics.get(&claim.topic).is_some_and(|it| it.policy.has_retention());
-            let is_unreported = claim.group.is_empty() && (share.loses_history() || at < expired && has_retention());
-            if is_obstacle || keeps_part {
-                run.block(segment, claim, Some(queue));
-            }
-            if at < run.limit.max(run.old_start) && !survives && !keeps_part && !is_unreported {
-                run.lost_heads.push((at, Head { offset, ..head }));
-            }
-        }
+        self.retention_context(run).scan_heads(&mut budget)?;
         while let Some((queue, mut next)) = run.deferred.pop() {
             let result = self.scan_deferred(now, run, queue, &mut next, &mut budget);
             result.inspect_err(|_| run.deferred.push((queue, next)))?;
         }
         Ok(())
-    }
-
-    /// Returns the position below which the settings let a run delete the messages of a claim, whose first one is at `at`.
-    fn droppable_end(&self, run: &Run, claim: &Claim, at: LogPos) -> Result<LogPos, CacheMiss> {
-        let policy = &self.config.retention;
-        let mut end = run.droppable;
-        if policy.expires_owed() && !claim.is_hold {
-            end = end.max(self.expired_start(run));
-        }
-        if !self.can_evict(claim) {
-            return Ok(end);
-        }
-        let for_disk = match self.config.in_browser {
-            _ if !policy.evicts_owed() || run.plan.disk_reason != Reason::Forced => LogPos(0),
-            false => run.plan.for_disk,
-            true if self.now.mono.ms_since(self.statistics.started.mono) < BROWSER_GRACE_MS => LogPos(0),
-            true => run.plan.for_disk.min(run.plan.for_usage),
-        };
-        let for_cap = run.plan.for_cap.max(run.plan.for_headroom);
-        let yields_to_any_send =
-            self.is_slave() || claim.group.is_empty() && at < for_cap && !self.awaits_reader(at)?;
-        Ok(end.max(for_disk).max(if yields_to_any_send { for_cap } else { self.log.forced_start() }))
     }
 
     /// Returns the first message of a queue at or after `from` whose record is not known to be corrupt.
@@ -398,5 +214,219 @@ impl<S: Store> Broker<S> {
             Source::Queue(topic, id) => Ok(from.max(self.log.queues().bounds(*topic, *id).min)),
             Source::Light(_) => Ok(self.first_retained_from(source, from)?.0),
         }
+    }
+}
+
+impl<S: Store> RetentionContext<'_, S> {
+    /// Lists the queues that the scan must read. A run that deletes nothing still measures the holds.
+    pub(super) fn list_claims(&mut self) -> Result<(), Pause> {
+        let queues = self.broker.log.queues();
+        if let History::Blocks(topic) = &self.run.history
+            && let Some(key) = queues.topic_key(topic)
+        {
+            let claim = Claim { group: String::new(), topic: topic.clone(), is_hold: false, is_history: true };
+            let queue = Some((Source::Queue(key, 0), 0));
+            self.run.blocker =
+                Some(Blocker { at: self.run.old_start, claim, queue, is_released: false, is_at_start: true });
+            self.run.limit = self.run.old_start;
+        }
+        let is_deciding =
+            (self.run.limit > self.run.old_start || self.run.has_drops) && self.run.plan.disk_reason != Reason::Leader;
+        // A slave that deletes before its master can drop history, which a promotion must report.
+        if is_deciding && !self.run.is_mirrored {
+            let lite_cutoff = self.lite_cutoff()?;
+            self.list_histories();
+            self.list_owed(lite_cutoff);
+        }
+        // The scan starts with the last head, so an error names a hold rather than another group in the same segment.
+        for hold in self.broker.active_holds() {
+            for topic in self.broker.held_topics(hold) {
+                self.add_heads(claim_of(&hold.group, topic, true), self.broker.queue_starts(topic));
+            }
+        }
+        for key in HOLDING_TOPICS.into_iter().filter_map(|name| queues.topic_key(name)).filter(|_| is_deciding) {
+            self.run.deferred.extend((0..queues.queue_count(key)).map(|id| ((key, id), 0)));
+        }
+        Ok(())
+    }
+
+    /// Returns a store time after which no lite message is in the due segments. A group can lag in millions of lite topics,
+    /// so the scan selects them by the time of their oldest unconsumed message.
+    fn lite_cutoff(&self) -> Result<Unix, CacheMiss> {
+        // Moved lite messages keep their store times, so the log of their new home is not ordered by time.
+        let is_ordered = !self.broker.tables.topics.has_drain_topic();
+        let is_useful =
+            is_ordered && self.run.limit > self.run.old_start && self.broker.tables.offsets.light.count() > 0;
+        let first_kept = if is_useful { self.broker.log.record_at(self.run.limit)? } else { None };
+        Ok(first_kept.and_then(|slice| Some(Record::parse(slice.as_ref()).ok()?.0.stored_at)).unwrap_or(Unix(i64::MAX)))
+    }
+
+    /// Lists the claims on each topic whose oldest owed message is due and may not be copied.
+    fn list_owed(&mut self, lite_cutoff: Unix) {
+        let offsets = &self.broker.tables.offsets;
+        let due_end = self.run.limit.max(self.run.plan.for_cap).max(self.run.old_start);
+        for (topic, oldest) in mem::take(&mut self.run.owed.oldest) {
+            let is_copied =
+                self.run.shares.get(&topic).is_some_and(|share| share.floor <= oldest.at && !share.is_blocking);
+            if oldest.at >= due_end || is_copied || !self.broker.can_be_owed(&topic) {
+                continue;
+            }
+            if let Some(sources) = self.run.owed.without_group.remove(&topic) {
+                self.add_heads(claim_of("", &topic, false), sources);
+            }
+            let groups = offsets.groups_of_topic(&topic).chain(self.broker.retry_group_without_offset(&topic));
+            for group in groups.filter(|group| self.broker.is_owed_group(group) && !self.broker.has_hold(group, &topic))
+            {
+                let mut sources = self.broker.lagging_light_queues(group, &topic, lite_cutoff);
+                if offsets.queue_offsets(group, &topic).is_some() || offsets.light.backlog(group, &topic).is_none() {
+                    sources.extend(self.broker.queue_starts(&topic));
+                }
+                // The cutoff misses a lite message if the clock was set back after it.
+                let is_missing = |(source, _): &(Source, _)| sources.iter().all(|(listed, _)| listed != source);
+                sources.extend(oldest.queue.clone().filter(|queue| oldest.claim.group == group && is_missing(queue)));
+                self.add_heads(claim_of(group, &topic, false), sources);
+            }
+        }
+        // Light queues that are not lite topics cannot be copied.
+        for group in offsets.light.groups_of_parent("").filter(|group| self.broker.is_owed_group(group)) {
+            self.add_heads(claim_of(group, "", false), self.broker.lagging_light_queues(group, "", lite_cutoff));
+        }
+    }
+
+    /// Adds a claim with the first message that it covers in each queue, at or after the given offset.
+    fn add_heads(&mut self, claim: Claim, sources: Vec<(Source, QueueOffset)>) {
+        let count = self.run.heads.len();
+        for (source, from) in sources {
+            let offset = from.max(self.broker.claim_start(&claim, &source));
+            if !matches!(source, Source::Queue(topic, id) if offset >= self.broker.log.queues().bounds(topic, id).max) {
+                self.run.heads.push(Head {
+                    claim: self.run.claims.len(),
+                    source,
+                    offset,
+                    popped_end: QueueOffset::MAX,
+                });
+            }
+        }
+        if self.run.heads.len() > count {
+            self.run.claims.push(claim);
+        }
+    }
+
+    /// Lists the queues of the topics whose history a run may shorten before its retention ends.
+    fn list_histories(&mut self) {
+        let (topics, is_slave) = (&self.broker.tables.topics, !self.broker.can_lose(self.run));
+        for topic in topics.after(None).take_while(|_| topics.has_retentions()) {
+            let (name, key) = (&topic.config.name, topic.key);
+            // A slave without kept records has no shares, and keeps nothing.
+            let is_dropped =
+                || is_slave && self.broker.is_history(topic.policy.retention()) && !self.broker.is_system_topic(name);
+            if self.run.shares.get(name).map_or_else(is_dropped, Share::loses_history) {
+                let claim = self.run.claims.len();
+                self.run.heads.extend((0..self.broker.log.queues().queue_count(key)).map(|id| Head {
+                    claim,
+                    source: Source::Queue(key, id),
+                    offset: self.broker.expired_end(key, id),
+                    popped_end: QueueOffset::MAX,
+                }));
+                self.run.claims.push(Claim {
+                    group: String::new(),
+                    topic: name.clone(),
+                    is_hold: false,
+                    is_history: true,
+                });
+            }
+        }
+    }
+
+    /// Finds the position of each claim's first message, and decides whether it survives, blocks the deletion or is lost.
+    fn scan_heads(&mut self, budget: &mut Budget) -> Result<(), Pause> {
+        while let Some(head) = self.run.heads.last_mut() {
+            budget.spend(1)?;
+            let (offset, unit) = self.broker.first_retained_from(&head.source, head.offset)?;
+            // The entry of a corrupt record has no position.
+            if unit.is_some_and(|unit| unit.size == 0) {
+                head.offset = offset + 1;
+                continue;
+            }
+            let claim = self.run.claims[head.claim].clone();
+            let share = self.run.share(&claim.topic).cloned().unwrap_or_else(Share::unclaimed);
+            let expired = self.run.expired.get(&claim.topic).copied().filter(|_| !claim.is_hold).unwrap_or_default();
+            let unit = match unit {
+                Some(unit) if claim.is_history => {
+                    if unit.at < share.floor.min(self.run.limit.max(self.run.old_start)) {
+                        self.run
+                            .lost_heads
+                            .extend(self.run.heads.last().map(|head| (unit.at, Head { offset, ..head.clone() })));
+                    }
+                    None
+                }
+                unit => unit,
+            };
+            let droppable = match unit {
+                Some(unit) => self.droppable_end(&claim, unit.at)?.max(expired).max(self.run.old_start),
+                None => self.run.old_start,
+            };
+            let survives = self.run.is_mirrored || unit.is_some_and(|unit| unit.at >= share.floor);
+            // The copy of a few messages is retried, because a browser frees its space late.
+            let is_retried = |share: &Share| {
+                let is_small = share.due <= QUOTA_RESERVED_BYTES as u64 || self.broker.retention.missing_bytes == 0;
+                !claim.is_hold && self.broker.log.store().is_over_quota() && is_small
+            };
+            let is_blocking =
+                self.run.shares.get(&claim.topic).is_some_and(|share| share.is_blocking && !is_retried(share));
+            let is_obstacle = is_blocking || !survives && share.floor > self.run.old_start;
+            let bridge = match unit.filter(|unit| is_obstacle && unit.at.max(droppable) < self.run.plan.for_cap) {
+                Some(_) if claim.is_hold => Some(String::new()),
+                Some(unit) => Some(self.broker.bridge_of(unit.at)?),
+                None => None,
+            };
+            let (Some(head), Some(CqUnit { at, .. })) = (self.run.heads.pop(), unit) else { continue };
+            if claim.is_hold {
+                self.run.floors.entry(claim.group.clone()).and_modify(|floor| *floor = at.min(*floor)).or_insert(at);
+            }
+            let (segment, queue) = (self.broker.segment_start(at.max(droppable)), (head.source.clone(), offset));
+            if let Some(bridge) = bridge {
+                self.run.add_obstacle(segment, claim.clone(), queue.clone(), bridge);
+            }
+            // A kept record yields only if the oldest segment would.
+            let keeps_part =
+                !survives && (expired..self.run.old_start).contains(&at) && droppable == self.run.old_start;
+            if let Some(share) = self.run.shares.get_mut(&claim.topic).filter(|_| keeps_part) {
+                share.floor = share.floor.min(at);
+            }
+            // Without a group, a topic's own retention is the expected end of its messages.
+            let has_retention =
+                || self.broker.tables.topics.get(&claim.topic).is_some_and(|it| it.policy.has_retention());
+            let is_unreported = claim.group.is_empty() && (share.loses_history() || at < expired && has_retention());
+            if is_obstacle || keeps_part {
+                self.run.block(segment, claim, Some(queue));
+            }
+            if at < self.run.limit.max(self.run.old_start) && !survives && !keeps_part && !is_unreported {
+                self.run.lost_heads.push((at, Head { offset, ..head }));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the position below which the settings let a run delete the messages of a claim, whose first one is at `at`.
+    fn droppable_end(&self, claim: &Claim, at: LogPos) -> Result<LogPos, CacheMiss> {
+        let policy = &self.broker.config.retention;
+        let mut end = self.run.droppable;
+        if policy.expires_owed() && !claim.is_hold {
+            end = end.max(self.broker.expired_start(self.run));
+        }
+        if !self.broker.can_evict(claim) {
+            return Ok(end);
+        }
+        let for_disk = match self.broker.config.in_browser {
+            _ if !policy.evicts_owed() || self.run.plan.disk_reason != Reason::Forced => LogPos(0),
+            false => self.run.plan.for_disk,
+            true if self.broker.now.mono.ms_since(self.broker.statistics.started.mono) < BROWSER_GRACE_MS => LogPos(0),
+            true => self.run.plan.for_disk.min(self.run.plan.for_usage),
+        };
+        let for_cap = self.run.plan.for_cap.max(self.run.plan.for_headroom);
+        let yields_to_any_send =
+            self.broker.is_slave() || claim.group.is_empty() && at < for_cap && !self.broker.awaits_reader(at)?;
+        Ok(end.max(for_disk).max(if yields_to_any_send { for_cap } else { self.broker.log.forced_start() }))
     }
 }

@@ -133,7 +133,7 @@ mod tests {
         let mut node = TestBroker::new(config);
         (0..100).for_each(|_| node.advance(100));
         let visible = node.broker.status().visible;
-        node.broker.leader_state().expect("a leader").payload = b"\xFF\x63\0\0\0\0".into();
+        node.broker.replication.leader_state().expect("a leader").payload = b"\xFF\x63\0\0\0\0".into();
         node.request(Request::Send(message("T", "", b"x")));
         let is_halt =
             |event| matches!(event, ServerEvent::RaftError { reason } if reason.contains("upgrade this node"));

@@ -125,7 +125,7 @@ impl<S: Store> Broker<S> {
         let frame = frames.get(0, &bytes).filter(|_| is_valid && !self.is_raft_follower()).ok_or_else(not_committed)?;
         self.execute_on_leader(&Request::decode(&frame)?, None)?;
         self.propose_now();
-        self.leader_state().filter(|leader| !leader.has_changes()).map(|_| ()).ok_or_else(not_committed)
+        self.replication.leader_state().filter(|leader| !leader.has_changes()).map(|_| ()).ok_or_else(not_committed)
     }
 
     /// Responds to the forwarded requests whose change is committed, and fails those whose outcome is unknown.

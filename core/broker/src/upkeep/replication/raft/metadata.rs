@@ -33,7 +33,7 @@ impl<S: Store> Broker<S> {
             has_proposed = true;
             self.append_ready_entries();
             let (proposal, committed) = ((self.log.end(), self.now.mono), self.log.watermark(Watermark::Committed));
-            let Some(leader) = self.leader_state() else { break };
+            let Some(leader) = self.replication.leader_state() else { break };
             while leader.proposals.pop_front_if(|(end, _)| *end <= committed).is_some() {}
             leader.proposals.push_back(proposal);
             if !leader.has_changes() {
@@ -78,7 +78,7 @@ impl<S: Store> Broker<S> {
     /// Proposes the changes that would otherwise wait for [`PROPOSE_INTERVAL_MS`].
     pub(super) fn propose_now(&mut self) {
         let now = self.now.mono;
-        if let Some(leader) = self.leader_state() {
+        if let Some(leader) = self.replication.leader_state() {
             leader.propose_at = now;
         }
         self.propose_pending();

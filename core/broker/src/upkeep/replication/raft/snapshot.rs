@@ -44,15 +44,6 @@ impl RaftNode {
 }
 
 impl<S: Store> Broker<S> {
-    /// Makes this node replace its tables with a snapshot, because a table file was corrupt. The node lets its peers win
-    /// an election first. It does not wait for them indefinitely, because their files may be corrupt too.
-    pub(crate) fn distrust_tables(&mut self) {
-        if let Some(node) = self.replication.raft.as_mut().filter(|node| !node.peers.0.is_empty()) {
-            node.meta.tables_outdated = true;
-            self.writer.mark_changed(Table::Replica);
-        }
-    }
-
     /// On a node that lacks tables, requests a snapshot if one is due, or completes the snapshot once it is saved.
     pub(super) fn sync_tables(&mut self, now: Instant) {
         let Some(node) = self.replication.raft.as_mut().filter(|node| node.needs_snapshot()) else { return };
