@@ -43,6 +43,8 @@ pub use commands::{COMMANDS, CommandSpec, FLAGS, Flag};
 pub use fan_out::expected_slaves;
 pub use transport::{AdminResponse, Exchange, Transport, send_request};
 
+type Result<T, E = CommandError> = std::result::Result<T, E>;
+
 /// The reason a command failed, with an error message for the user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommandError {

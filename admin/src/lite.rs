@@ -3,9 +3,8 @@
 use serde_json::{Value, json};
 use skylark_core::wire::request::{Lite, Request};
 
+use crate::Result;
 use crate::{CommandError, CommandOutput, Invocation, pluralize};
-
-type Result<T> = std::result::Result<T, CommandError>;
 
 pub(super) async fn broker_info(cmd: &Invocation) -> Result<CommandOutput> {
     let details = if cmd.is_set("showDetail") { &[][..] } else { &["topicMeta", "groupMeta"] };

@@ -7,10 +7,9 @@ use skylark_core::wire::names::TOOLS_GROUP;
 use skylark_core::wire::request::{Admin, Group, PullMessage, QueueRef, Request, pull_flag};
 use skylark_core::wire::types::TopicConfig;
 
+use crate::Result;
 use crate::cluster::properties;
 use crate::{CommandError, Invocation};
-
-type Result<T> = std::result::Result<T, CommandError>;
 
 pub(crate) fn route_request(topic: &str) -> Request<'_> {
     Request::Route { topic, standard_json: true, zone: None }

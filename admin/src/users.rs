@@ -15,7 +15,7 @@ const USER_COLUMNS: &[&str] = &["broker", "userName", "userType", "userStatus"];
 const ACL_COLUMNS: &[&str] = &["broker", "subject", "policyType", "resource", "actions", "sourceIps", "decision"];
 
 /// The result of a change on one server.
-enum Outcome {
+enum UserChange {
     /// The server has the change.
     Done,
     /// The server refused the change, but may not need it. The refusal counts only if no server has the change.
@@ -82,12 +82,12 @@ pub(crate) async fn change_servers(cmd: &Invocation, name: &str) -> Result<Vec<S
     let mut targets = std::mem::take(&mut fan_out.targets).into_iter();
     while let Some(Target { name, address }) = targets.next() {
         match apply(cmd, &fan_out, &address, &requests).await {
-            Outcome::Done => reached.push(name),
-            Outcome::Unneeded(error) => unneeded.push((name, error)),
-            Outcome::Failed(error) => fan_out.miss(name, error),
+            UserChange::Done => reached.push(name),
+            UserChange::Unneeded(error) => unneeded.push((name, error)),
+            UserChange::Failed(error) => fan_out.miss(name, error),
             // Continuing would give one user different passwords on different servers.
-            Outcome::Conflict(error) if reached.is_empty() => return Err(error),
-            Outcome::Conflict(error) => {
+            UserChange::Conflict(error) if reached.is_empty() => return Err(error),
+            UserChange::Conflict(error) => {
                 let reason =
                     CommandError::Failed(format!("not attempted, because {name} has a different user {target}"));
                 fan_out.miss(name, error);
@@ -118,25 +118,25 @@ pub(crate) async fn cluster_with_user(cmd: &Invocation, fan_out: &FanOut, name: 
 }
 
 /// Sends the requests of one change to one server. Refusals are recognized by Apache's wording, which Skylark shares.
-async fn apply(cmd: &Invocation, fan_out: &FanOut, address: &str, requests: &[Auth<'_>]) -> Outcome {
+async fn apply(cmd: &Invocation, fan_out: &FanOut, address: &str, requests: &[Auth<'_>]) -> UserChange {
     for request in requests {
         let Err(error) = fan_out.send(cmd, address, &Request::Auth(*request)).await else { continue };
         let has_remark = |remark: &str| error.to_string().contains(remark);
         return match request {
-            _ if cmd.get("brokerAddr").is_some() => Outcome::Failed(error),
+            _ if cmd.get("brokerAddr").is_some() => UserChange::Failed(error),
             Auth::CreateUser { name, .. } if has_remark("The user is existed") => {
-                compare_user(cmd, address, name, error).await.unwrap_or_else(Outcome::Failed)
+                compare_user(cmd, address, name, error).await.unwrap_or_else(UserChange::Failed)
             }
             // A caller who may not list users cannot tell beforehand whether a NameServer has its own.
-            Auth::DisconnectSubject { .. } if has_remark("authentication is disabled on this") => Outcome::Done,
-            Auth::DeleteAcl { .. } if has_remark("The acl is not exist") => Outcome::Done,
+            Auth::DisconnectSubject { .. } if has_remark("authentication is disabled on this") => UserChange::Done,
+            Auth::DeleteAcl { .. } if has_remark("The acl is not exist") => UserChange::Done,
             Auth::DeleteAcl { .. } | Auth::DisconnectSubject { .. } if has_remark("The user is not exist") => {
-                Outcome::Unneeded(error)
+                UserChange::Unneeded(error)
             }
-            _ => Outcome::Failed(error),
+            _ => UserChange::Failed(error),
         };
     }
-    Outcome::Done
+    UserChange::Done
 }
 
 /// Checks whether the existing user `name` on a server equals the one that `createUser` describes. `refusal` is the
@@ -146,23 +146,23 @@ async fn compare_user(
     address: &str,
     name: &str,
     refusal: CommandError,
-) -> Result<Outcome, CommandError> {
+) -> Result<UserChange, CommandError> {
     let request = Request::Auth(Auth::GetUser { name });
     let user = cmd.request(address, &request).await?.json()?;
     let has = |key: &str, value: &str| user[key].as_str().is_some_and(|actual| actual.eq_ignore_ascii_case(value));
     if !has("userType", cmd.get("userType").unwrap_or("Normal")) || !has("userStatus", "enable") {
-        return Ok(Outcome::Conflict(refusal));
+        return Ok(UserChange::Conflict(refusal));
     }
     let transport = Isolated(&*cmd.transport);
     // A server without authentication accepts any signature, so the password cannot be checked.
     if send_request(&transport, address, &request, None).await?.into_result().is_ok() {
-        return Ok(Outcome::Unneeded(refusal));
+        return Ok(UserChange::Unneeded(refusal));
     }
     let credentials = Credentials::new(name, cmd.require("password")?);
     Ok(match send_request(&transport, address, &request, Some(&credentials)).await?.into_result() {
         // A server checks permissions only after it has accepted the signature.
-        Err(error) if !error.to_string().contains("has no permission") => Outcome::Conflict(refusal),
-        _ => Outcome::Done,
+        Err(error) if !error.to_string().contains("has no permission") => UserChange::Conflict(refusal),
+        _ => UserChange::Done,
     })
 }
 

@@ -5,7 +5,7 @@ use skylark_core::wire::sign::Credentials;
 use wasm_bindgen::prelude::*;
 
 use crate::convert::{ErrorInfo, error_message};
-use crate::driver::{self, Driver, WasmMachine};
+use crate::driver::{self, DriverHandle, WasmMachine};
 
 #[wasm_bindgen]
 extern "C" {
@@ -51,7 +51,7 @@ extern "C" {
 /// Runs the bridge's state machine and manages its connections.
 #[wasm_bindgen]
 pub struct BridgeDriver {
-    driver: Driver<Bridge, BridgeCallbacks>,
+    driver: DriverHandle<Bridge, BridgeCallbacks>,
 }
 
 #[wasm_bindgen]
@@ -61,7 +61,7 @@ impl BridgeDriver {
     pub fn new(settings: &BridgeSettings, callbacks: BridgeCallbacks) -> Result<Self, JsValue> {
         let bridge = read_config(settings).and_then(|config| Bridge::new(config, settings.seed(), driver::now()));
         let bridge = bridge.map_err(|ConfigError(message)| ErrorInfo::usage(&message))?;
-        Ok(Self { driver: Driver::new(bridge, callbacks) })
+        Ok(Self { driver: DriverHandle::new(bridge, callbacks) })
     }
 
     /// Retries failed connections now.

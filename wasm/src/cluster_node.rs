@@ -22,7 +22,7 @@ use wasm_bindgen::prelude::*;
 use web_sys::{MessageChannel, MessagePort};
 
 use crate::convert::{error_message, from_js};
-use crate::driver::{self, Driver, Host, ServerDriver};
+use crate::driver::{self, DriverHandle, Host, ServerDriver};
 use crate::events::{Listener, NodeEvent, emit};
 use crate::single_node::refuse;
 use crate::store::backend::{self, Backend};
@@ -43,7 +43,7 @@ const RESIDENT_BYTES: u64 = 32 << 20;
 #[wasm_bindgen]
 pub struct ClusterNode {
     server: Server,
-    options: Options,
+    options: ClusterOptions,
     host: PageHost,
     last_client_port: u16,
 }
@@ -56,7 +56,7 @@ enum Server {
 /// See `MemberOptions` in `member.d.ts`.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Options {
+struct ClusterOptions {
     settings: Option<Vec<(String, String)>>,
     store: Option<String>,
     strict: bool,
@@ -71,11 +71,12 @@ pub(crate) struct ResyncOption {
     resets: bool,
 }
 
-impl Options {
+impl ClusterOptions {
     /// Opens the broker's store. An in-memory broker starts with `tables` and an empty log.
     async fn open(&self, host: &PageHost, resync: Option<Resync>, tables: SavedTables) -> Result<Server, String> {
         let Some(settings) = &self.settings else {
-            let namesrv = Driver::new(NameServer::new(NamesrvConfig::default(), driver::now()), host.clone()).erased();
+            let namesrv =
+                DriverHandle::new(NameServer::new(NamesrvConfig::default(), driver::now()), host.clone()).erased();
             namesrv.run_iteration();
             return Ok(Server::NameServer(namesrv));
         };
@@ -103,7 +104,7 @@ impl Options {
         if self.is_first_start && resync.is_none() {
             broker.skip_lock_grace_period();
         }
-        let broker = Driver::new(broker, host.clone()).erased();
+        let broker = DriverHandle::new(broker, host.clone()).erased();
         backend::attach(&broker);
         Ok(Server::Broker(broker))
     }
@@ -139,7 +140,7 @@ impl ClusterNode {
     /// Starts the server. `dial` is called with an address and a MessagePort, and must route the port to that address.
     /// `on` receives the broker's events.
     pub async fn start(options: JsValue, dial: Function, on: Function) -> Result<Self, JsValue> {
-        let options: Options = from_js(options)?;
+        let options: ClusterOptions = from_js(options)?;
         let host = PageHost { dial, listener: Listener::new(on.clone()), on };
         let server = options.open(&host, None, SavedTables::default()).await?;
         Ok(Self { server, options, host, last_client_port: 0 })

@@ -29,7 +29,7 @@ use web_sys::{MessageChannel, MessagePort};
 
 use crate::access::{Access, TokenRules, TokenVerifier};
 use crate::convert::{error_message, from_js};
-use crate::driver::{self, Driver, ServerDriver};
+use crate::driver::{self, DriverHandle, ServerDriver};
 use crate::events::{Listener, Shortage};
 use crate::guard::{Guard, SocketPort};
 #[cfg(feature = "embedded")]
@@ -80,7 +80,7 @@ pub struct SingleNode {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Options {
+struct SingleOptions {
     cluster: String,
     auto_create_topic: bool,
     seed: u64,
@@ -117,7 +117,7 @@ struct Setting {
     value: String,
 }
 
-impl Options {
+impl SingleOptions {
     fn broker_config(&self, location: Option<&Location>) -> Result<BrokerConfig, String> {
         let when_log_full = self.when_log_full.as_deref().map(WhenLogFull::parse).transpose();
         let mut config = BrokerConfig {
@@ -164,7 +164,7 @@ impl SingleNode {
         platform: Option<Platform>,
         verifier: Option<TokenVerifier>,
     ) -> Result<Self, JsValue> {
-        let mut options: Options = from_js(options)?;
+        let mut options: SingleOptions = from_js(options)?;
         let sqlite = platform.as_ref().map(|platform| Location::Sqlite(platform.storage()));
         let location = sqlite.or(options.store.take().map(Location::IndexedDb));
         let invalid = |message: String| RangeError::new(&message);
@@ -212,7 +212,7 @@ impl SingleNode {
         }
         let now = driver::now();
         let namesrv_config = NamesrvConfig { has_sole_broker: true, ..NamesrvConfig::default() };
-        let namesrv = Driver::new(NameServer::new(namesrv_config, now), NamesrvHost).erased();
+        let namesrv = DriverHandle::new(NameServer::new(namesrv_config, now), NamesrvHost).erased();
         let broker_addr = config.host;
         let mut broker = Broker::new(config, backend, recovered, tables, options.seed, now);
         if platform.is_some() {
@@ -225,7 +225,7 @@ impl SingleNode {
         }
         let access = Rc::new(Access::new(broker.access(), verifier, options.tokens.is_some()));
         let host = BrokerHost { broker_addr, namesrv: namesrv.clone(), platform, listener, access: Rc::clone(&access) };
-        let broker = Driver::new(broker, host).erased();
+        let broker = DriverHandle::new(broker, host).erased();
         backend::attach(&broker);
         namesrv.run_iteration();
         broker.run_iteration();

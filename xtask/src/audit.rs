@@ -14,7 +14,7 @@ use std::fs;
 /// Check dependencies against deny.toml: licenses, sources, duplicate versions and RustSec advisories.
 #[derive(clap::Args)]
 #[command(after_help = "Example: cargo xtask audit")]
-pub(crate) struct Args {
+pub(crate) struct AuditArgs {
     /// Use the advisory database that an earlier run downloaded, instead of updating it.
     #[arg(long)]
     offline: bool,
@@ -22,7 +22,7 @@ pub(crate) struct Args {
 
 /// The part of deny.toml that also applies to npm packages.
 #[derive(Deserialize)]
-struct Config {
+struct DenyConfig {
     licenses: Licenses,
 }
 
@@ -57,7 +57,7 @@ impl NpmPackage {
     }
 }
 
-pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
+pub(crate) fn run(project: &Project, args: &AuditArgs) -> Result<()> {
     tools::ensure(project, &[Tool::Deny])?;
     check_policy(project)?;
     let mut deny = project.cargo_at("cargo-deny");
@@ -83,7 +83,7 @@ fn check_policy(project: &Project) -> Result<()> {
     project.run(project.cargo().args(tree)).context("update tests/fuzz/Cargo.lock with `cargo update --workspace`")?;
 
     let read = |name| fs::read_to_string(project.root.join(name)).with_context(|| format!("cannot read {name}"));
-    let config: Config = toml::from_str(&read("deny.toml")?).context("deny.toml")?;
+    let config: DenyConfig = toml::from_str(&read("deny.toml")?).context("deny.toml")?;
     let lock: NpmLock = serde_json::from_str(&read("package-lock.json")?).context("package-lock.json")?;
     let violations = npm_violations(&lock, &config.licenses.allow);
     if !violations.is_empty() {

@@ -15,7 +15,7 @@ use anyhow::Result;
 #[command(
     after_help = "Examples:\n  cargo xtask bench\n  cargo xtask bench --seconds 1 --only '64 in flight' send\n  cargo xtask bench --peers --baseline /tmp/old/skylark send sync\n  cargo xtask bench --peers --rounds 3 raft catch-up\n  cargo xtask bench --peers --rounds 3 lite inboxes bridge\n  cargo xtask bench --peers --seconds 5 grpc"
 )]
-pub(crate) struct Args {
+pub(crate) struct BenchArgs {
     /// Duration of each measurement, in seconds.
     #[arg(long)]
     seconds: Option<u32>,
@@ -61,7 +61,7 @@ pub(crate) struct Args {
     names: Vec<String>,
 }
 
-pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
+pub(crate) fn run(project: &Project, args: &BenchArgs) -> Result<()> {
     let needs_page =
         args.names.is_empty() || args.names.iter().any(|name| ["browser", "http", "jobs"].contains(&name.as_str()));
     if needs_page {

@@ -25,7 +25,7 @@ const TARBALL: &str = concat!("skylark-mq-", env!("CARGO_PKG_VERSION"), ".tgz");
 /// Build the npm package into target/npm/skylark-mq, and check its size.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  cargo xtask build-web\n  cargo xtask build-web client")]
-pub(crate) struct Args {
+pub(crate) struct BuildWebArgs {
     /// Modules from wasm-pack.toml to build (default: all, and the console of `skylark-mq up`).
     modules: Vec<String>,
 }
@@ -91,7 +91,7 @@ struct ModuleSizes {
     imports: Vec<String>,
 }
 
-pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
+pub(crate) fn run(project: &Project, args: &BuildWebArgs) -> Result<()> {
     build(project, Quality::Release, &args.modules)?;
     check_modules(project, &args.modules)?;
     if args.modules.is_empty() { play::bundle(project) } else { Ok(()) }

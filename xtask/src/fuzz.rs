@@ -38,7 +38,7 @@ const COVERAGE: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-l
 #[command(
     after_help = "Targets: frames, headers, bodies, records, properties, store, index, light, kept, sql, store_dir, token, grpc, http\n\nExamples:\n  cargo xtask fuzz\n  cargo xtask fuzz store_dir --minutes 30\n  cargo xtask fuzz store_dir --input target/fuzz/store_dir-crash-..."
 )]
-pub(crate) struct Args {
+pub(crate) struct FuzzArgs {
     /// Target to fuzz (default: all).
     target: Option<String>,
     /// Minutes to fuzz each target.
@@ -49,7 +49,7 @@ pub(crate) struct Args {
     input: Option<std::path::PathBuf>,
 }
 
-pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
+pub(crate) fn run(project: &Project, args: &FuzzArgs) -> Result<()> {
     let selected: Vec<&str> =
         TARGETS.into_iter().filter(|name| args.target.as_deref().is_none_or(|target| target == *name)).collect();
     if selected.is_empty() {

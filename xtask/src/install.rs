@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 /// Install the `skylark` binary with the playground built in.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  cargo xtask install\n  cargo xtask install --root ~/.local")]
-pub(crate) struct Args {
+pub(crate) struct InstallArgs {
     /// Install the binary as DIR/bin/skylark [default: as for `cargo install`, usually ~/.cargo].
     #[arg(long, value_name = "DIR")]
     root: Option<PathBuf>,
@@ -19,7 +19,7 @@ pub(crate) struct Args {
     force: bool,
 }
 
-pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
+pub(crate) fn run(project: &Project, args: &InstallArgs) -> Result<()> {
     let mut dependencies = spawn_dependency_build(project)?;
     let page = play::build_page(project, Quality::Release);
     if page.is_err() {
@@ -43,7 +43,7 @@ fn spawn_dependency_build(project: &Project) -> Result<Child> {
     cargo.spawn().context("cannot run cargo")
 }
 
-fn cargo_install(project: &Project, args: &Args) -> Result<Command> {
+fn cargo_install(project: &Project, args: &InstallArgs) -> Result<Command> {
     let mut cargo = play::cargo_with_page(project);
     cargo.args(["install", "--locked", "--path", "native"]).args(args.force.then_some("--force"));
     if let Some(root) = &args.root {
@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn relative_root_refers_to_the_current_directory() {
-        let args = Args { root: Some("out".into()), force: false };
+        let args = InstallArgs { root: Some("out".into()), force: false };
         let command = cargo_install(&Project::at("/elsewhere".as_ref()), &args).expect("a command");
         let expected = std::env::current_dir().expect("the current directory").join("out");
         assert_eq!(command.get_args().last(), Some(expected.as_os_str()));

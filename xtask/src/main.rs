@@ -46,23 +46,23 @@ struct Args {
 
 #[derive(Subcommand)]
 enum Task {
-    Play(play::Args),
-    Install(install::Args),
-    Dist(dist::Args),
-    Test(test::Args),
+    Play(play::PlayArgs),
+    Install(install::InstallArgs),
+    Dist(dist::DistArgs),
+    Test(test::TestArgs),
     /// Install the programs that `cargo xtask test --all` needs. System packages need root on Debian.
     Setup,
-    Bench(bench::Args),
+    Bench(bench::BenchArgs),
     Pack(build_web::PackArgs),
-    Manual(manual::Args),
-    Tidy(tidy::Args),
-    Audit(audit::Args),
-    Sim(sim::Args),
-    Soak(soak::Args),
-    Fuzz(fuzz::Args),
-    BuildWeb(build_web::Args),
+    Manual(manual::ManualArgs),
+    Tidy(tidy::TidyArgs),
+    Audit(audit::AuditArgs),
+    Sim(sim::SimArgs),
+    Soak(soak::SoakArgs),
+    Fuzz(fuzz::FuzzArgs),
+    BuildWeb(build_web::BuildWebArgs),
     BuildPage(play::PageArgs),
-    Wasm(wasm::Args),
+    Wasm(wasm::WasmArgs),
 }
 
 fn main() {

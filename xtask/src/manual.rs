@@ -13,7 +13,7 @@ use std::path::{MAIN_SEPARATOR, Path};
 /// Build the manual as a static site, in target/manual.
 #[derive(clap::Args)]
 #[command(after_help = "Example: cargo xtask manual")]
-pub(crate) struct Args {}
+pub(crate) struct ManualArgs {}
 
 const INDEX: &str = "docs/README.md";
 
@@ -23,7 +23,7 @@ build = { create-missing = false, use-default-preprocessors = false }
 output.html = { no-section-label = true, print.enable = false, playground.runnable = false }
 "#;
 
-pub(crate) fn run(project: &Project, _args: &Args) -> Result<()> {
+pub(crate) fn run(project: &Project, _args: &ManualArgs) -> Result<()> {
     let site = project.target.join("manual");
     build(project, &site)?;
     project.print(&format!("- open {}", site.join("index.html").display()));

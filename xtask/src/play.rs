@@ -19,7 +19,7 @@ use std::process::{Child, Command, Stdio};
 /// Start a single-node cluster with the playground.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  cargo xtask play\n  cargo xtask play -- --flush async")]
-pub(crate) struct Args {
+pub(crate) struct PlayArgs {
     /// Store directory.
     #[arg(long, default_value = "./data")]
     dir: PathBuf,
@@ -37,7 +37,7 @@ pub(crate) struct PageArgs {
     dev: bool,
 }
 
-pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
+pub(crate) fn run(project: &Project, args: &PlayArgs) -> Result<()> {
     if stdout_of("rustc", &["--version"]).is_none() {
         bail!("`rustc` not found; install Rust 1.95 or later from rustup.rs");
     }

@@ -39,13 +39,13 @@ settle
 /// Run the deterministic cluster simulator. `cargo xtask sim --help` lists its options.
 #[derive(clap::Args)]
 #[command(disable_help_flag = true)]
-pub(crate) struct Args {
+pub(crate) struct SimArgs {
     /// Arguments for the simulator.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     args: Vec<String>,
 }
 
-pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
+pub(crate) fn run(project: &Project, args: &SimArgs) -> Result<()> {
     simulate(project, &args.args.iter().map(String::as_str).collect::<Vec<_>>())
 }
 

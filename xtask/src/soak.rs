@@ -87,7 +87,7 @@ const NODE_SOAKS: &[NodeSoak] = &[
 /// Run a soak test. Without a name, list the soak tests.
 #[derive(clap::Args)]
 #[command(after_help = help())]
-pub(crate) struct Args {
+pub(crate) struct SoakArgs {
     /// Soak test to run.
     name: Option<String>,
     /// Number of times to run the soak test.
@@ -114,7 +114,7 @@ fn help() -> String {
     rows + "\nAny other module in tests/tests can be named too, and runs at its normal length.\n\nExamples:\n  cargo xtask soak kill9\n  cargo xtask soak power --repeat 3\n  cargo xtask soak raft --minutes 20 --seed 7"
 }
 
-pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
+pub(crate) fn run(project: &Project, args: &SoakArgs) -> Result<()> {
     let Some(name) = &args.name else {
         println!("{}", help());
         return Ok(());

@@ -13,7 +13,7 @@ use std::fs;
 /// Check the project conventions.
 #[derive(clap::Args)]
 #[command(after_help = "Example: cargo xtask tidy")]
-pub(crate) struct Args {}
+pub(crate) struct TidyArgs {}
 
 /// The maximum length of a source file, not counting its inline tests.
 const MAX_LINES: usize = 1000;
@@ -34,7 +34,7 @@ type Rule = fn(path: &str, text: &str) -> Vec<Violation>;
 const RULES: &[Rule] =
     &[header, length, unsafe_code, crate_deps, unfinished, whitespace, host_paths, clone_paths, terminology::check];
 
-pub(crate) fn run(project: &Project, _args: &Args) -> Result<()> {
+pub(crate) fn run(project: &Project, _args: &TidyArgs) -> Result<()> {
     check(project)?;
     println!("tidy: no violations");
     Ok(())

@@ -9,13 +9,13 @@ use std::path::PathBuf;
 /// Run a cargo command for wasm32.
 #[derive(clap::Args)]
 #[command(after_help = "Example: cargo xtask wasm check -p skylark-wasm")]
-pub(crate) struct Args {
+pub(crate) struct WasmArgs {
     /// A cargo subcommand and its arguments.
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
     cargo: Vec<String>,
 }
 
-pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
+pub(crate) fn run(project: &Project, args: &WasmArgs) -> Result<()> {
     let toolchain = WasmToolchain::find_or_set_up(project)?;
     let (subcommand, rest) = args.cargo.split_first().context("specify a cargo command, such as `check`")?;
     project.run(toolchain.cargo(project, subcommand).args(rest))

@@ -23,10 +23,10 @@ mod undelivered;
 
 use self::replication::RaftGroup;
 use self::servers::{check_broker, check_clusters, check_namesrvs};
-use self::survey::{Broker, Survey};
+use self::survey::{Survey, SurveyedBroker};
 pub use catalog::{describe_override, override_remedy};
 pub use group::{Cause, GroupDiagnosis};
-pub use probe::Failure;
+pub use probe::ProbeFailure;
 pub use problem::{Health, Problem};
 
 pub struct Diagnosis {
@@ -54,7 +54,7 @@ pub fn diagnose(survey: &Survey) -> Diagnosis {
             replication::check_master_and_slaves(set, &survey.expected, &mut problems);
         }
         // An unreachable Raft node is already listed as a member that is down.
-        let is_unreachable = |broker: &&Broker| matches!(broker.details, Err(Failure::Unreachable(_)));
+        let is_unreachable = |broker: &&SurveyedBroker| matches!(broker.details, Err(ProbeFailure::Unreachable(_)));
         let are_listed = set.brokers.iter().filter(is_unreachable).count() <= down_members;
         for broker in set.brokers.iter().filter(|broker| !(are_listed && is_unreachable(broker))) {
             check_broker(set, broker, &mut problems);

@@ -7,7 +7,7 @@ use crate::{AdminResponse, Invocation};
 
 /// The reason that a request has no usable response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Failure {
+pub enum ProbeFailure {
     /// The connection failed, or the server did not respond in time.
     Unreachable(String),
     /// The server is running, but it rejects the user, or one side rejects the other's certificate.
@@ -16,7 +16,7 @@ pub enum Failure {
     Invalid(String),
 }
 
-impl Failure {
+impl ProbeFailure {
     pub fn reason(&self) -> &str {
         let (Self::Unreachable(reason) | Self::Denied(reason) | Self::Invalid(reason)) = self;
         reason
@@ -37,16 +37,16 @@ impl Failure {
 
 impl Invocation {
     /// Sends a request and returns its successful response.
-    pub async fn probe(&self, address: &str, request: Request<'_>) -> Result<AdminResponse, Failure> {
+    pub async fn probe(&self, address: &str, request: Request<'_>) -> Result<AdminResponse, ProbeFailure> {
         let response = self.exchange(address, &request).await;
         let response = response.map_err(|reason| {
             if reason.to_ascii_lowercase().contains("certificate") {
-                Failure::Denied(reason)
+                ProbeFailure::Denied(reason)
             } else {
-                Failure::Unreachable(reason)
+                ProbeFailure::Unreachable(reason)
             }
         })?;
-        let failure = if response.code == Code::NO_PERMISSION { Failure::Denied } else { Failure::Invalid };
+        let failure = if response.code == Code::NO_PERMISSION { ProbeFailure::Denied } else { ProbeFailure::Invalid };
         response.into_result().map_err(|error| failure(error.to_string()))
     }
 }

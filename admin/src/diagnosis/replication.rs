@@ -9,8 +9,8 @@ use serde_json::Value;
 use skylark_core::ordered::OrdSet;
 
 use super::Problem;
-use super::probe::Failure;
-use super::survey::{Broker, Details, Expected, ReplicaSet};
+use super::probe::ProbeFailure;
+use super::survey::{Details, Expected, ReplicaSet, SurveyedBroker};
 use crate::pluralize;
 
 /// The state of a Raft group, as its best-informed node reports it.
@@ -21,7 +21,7 @@ pub struct RaftGroup {
     /// `None` for Apache's DLedger, which does not report it.
     pub term: Option<u64>,
     pub tolerated_failures: u64,
-    pub members: Vec<Member>,
+    pub members: Vec<RaftPeer>,
     /// Whether a majority of the members is up. A leader keeps its role for a few seconds after it loses the majority.
     pub has_quorum: bool,
     /// The number of members that are up, and of all members, without the known learners.
@@ -31,7 +31,7 @@ pub struct RaftGroup {
     max_lag: u64,
 }
 
-pub struct Member {
+pub struct RaftPeer {
     pub id: String,
     /// The address of the member's Raft port.
     pub address: String,
@@ -41,7 +41,7 @@ pub struct Member {
     pub last_contact_ms: Option<u64>,
 }
 
-impl Member {
+impl RaftPeer {
     pub fn is_down(&self) -> bool {
         matches!(&*self.state, "unreachable" | "missing")
     }
@@ -81,7 +81,7 @@ impl RaftGroup {
             let own_lag = node.and_then(|(broker, _)| lag_bytes(set, broker));
             member.lag_bytes = own_lag.or(member.lag_bytes);
         }
-        let unready_reason = |member: &Member| {
+        let unready_reason = |member: &RaftPeer| {
             let (_, details) = set.responding().find(|(_, details)| member_id(details).as_ref() == Some(&member.id))?;
             details.unready_reason.as_deref()
         };
@@ -93,7 +93,7 @@ impl RaftGroup {
                 }
             }
         }
-        let is_available = |member: &&Member| {
+        let is_available = |member: &&RaftPeer| {
             member.is_voting() && member.lag_bytes < Some(max_lag(view)) && unready_reason(member).is_none()
         };
         let available = members.iter().filter(is_available).count() as u64;
@@ -129,7 +129,7 @@ impl RaftGroup {
             let message = format!("Raft group {name} has lost its quorum, with {up} of {all} members up");
             report("no-quorum", message, QUORUM_REMEDY);
         }
-        for member @ Member { id, address, .. } in &self.members {
+        for member @ RaftPeer { id, address, .. } in &self.members {
             let subject = format!("member {id} ({address}) of Raft group {name}");
             if member.is_down() {
                 let fault = if member.state == "missing" {
@@ -181,8 +181,8 @@ pub fn member_id(details: &Details) -> Option<String> {
     details.setting("dLegerSelfId").filter(|_| details.is_raft())
 }
 
-fn is_unchecked(broker: &Broker) -> bool {
-    matches!(broker.details, Err(Failure::Denied(_) | Failure::Invalid(_)))
+fn is_unchecked(broker: &SurveyedBroker) -> bool {
+    matches!(broker.details, Err(ProbeFailure::Denied(_) | ProbeFailure::Invalid(_)))
 }
 
 /// Returns the lag in bytes at which a replica counts as out of sync.
@@ -190,9 +190,9 @@ fn max_lag(details: &Details) -> u64 {
     details.setting("haMaxGapNotInSync").unwrap_or(256 << 20)
 }
 
-fn reported_member(member: &Value) -> Member {
+fn reported_member(member: &Value) -> RaftPeer {
     let text = |key: &str| member[key].as_str().unwrap_or_default().to_owned();
-    Member {
+    RaftPeer {
         id: text("id"),
         address: text("address"),
         state: text("state"),
@@ -202,9 +202,9 @@ fn reported_member(member: &Value) -> Member {
 }
 
 /// Returns the members in `dLegerPeers`, for Apache's DLedger, which does not report its members.
-fn configured_members(details: &Details, leader: Option<&str>) -> Vec<Member> {
+fn configured_members(details: &Details, leader: Option<&str>) -> Vec<RaftPeer> {
     let peers: String = details.setting("dLegerPeers").unwrap_or_default();
-    let member = |(id, address): (&str, &str)| Member {
+    let member = |(id, address): (&str, &str)| RaftPeer {
         id: id.to_owned(),
         address: address.to_owned(),
         state: if leader == Some(id) { "leader" } else { "follower" }.into(),
@@ -215,7 +215,7 @@ fn configured_members(details: &Details, leader: Option<&str>) -> Vec<Member> {
 }
 
 /// Returns the bytes of the log and of kept messages that a slave or follower lacks, compared with its master.
-pub fn lag_bytes(set: &ReplicaSet, broker: &Broker) -> Option<u64> {
+pub fn lag_bytes(set: &ReplicaSet, broker: &SurveyedBroker) -> Option<u64> {
     let end = |details: &Details| details.statistic::<u64>("commitLogMaxOffset");
     let details = broker.details.as_ref().ok().filter(|_| !broker.is_master())?;
     Some(
@@ -244,12 +244,12 @@ pub(super) fn check_master_and_slaves(set: &ReplicaSet, expected: &OrdSet<Expect
 fn check_replication(set: &ReplicaSet, problems: &mut Vec<Problem>) {
     let name = &set.name;
     let mut report = |kind, message, remedy: &str| problems.push(Problem::degraded(kind, name, message, remedy));
-    if !set.brokers.iter().any(Broker::is_master) {
+    if !set.brokers.iter().any(SurveyedBroker::is_master) {
         let message = format!("broker {name} has no master, so its queues accept no messages");
         return report("no-master", message, "start the master, or promote the slave with the longest log");
     }
     let Some((_, master)) = set.master() else { return };
-    let slaves: Vec<&Broker> = set.brokers.iter().filter(|broker| !broker.is_master()).collect();
+    let slaves: Vec<&SurveyedBroker> = set.brokers.iter().filter(|broker| !broker.is_master()).collect();
     let listed: String = master.setting("haSlaves").unwrap_or_default();
     if slaves.len() < crate::expected_slaves(&listed) {
         let message = format!(

@@ -7,9 +7,9 @@ use skylark_core::settings::format_size;
 use skylark_core::wire::body::losses::{Loss, LossCause};
 use skylark_core::wire::body::placement::READ;
 
-use super::probe::Failure;
+use super::probe::ProbeFailure;
 use super::replication::RaftGroup;
-use super::survey::{Broker, Details, Namesrv, ReplicaSet, Survey, WRITE, all_brokers, all_topics};
+use super::survey::{Details, Namesrv, ReplicaSet, Survey, SurveyedBroker, WRITE, all_brokers, all_topics};
 use super::{Health, Problem, abbreviate, bridges, certificates};
 use crate::pluralize;
 use crate::settings_file::apache_keys::STORE_PLUGIN;
@@ -19,13 +19,13 @@ const HISTORY_WARNING_PERCENT: u64 = 70;
 
 pub(super) fn check_namesrvs(namesrvs: &[Namesrv], problems: &mut Vec<Problem>) {
     let (brokers, topics) = (all_brokers(namesrvs), all_topics(namesrvs));
-    let are_all_down = namesrvs.iter().all(|namesrv| matches!(namesrv.brokers, Err(Failure::Unreachable(_))));
+    let are_all_down = namesrvs.iter().all(|namesrv| matches!(namesrv.brokers, Err(ProbeFailure::Unreachable(_))));
     for Namesrv { address, brokers: own_brokers, topics: own_topics, settings, .. } in namesrvs {
         let server = format!("NameServer {address}");
         certificates::check(&server, address, settings, problems);
         let own_brokers = match own_brokers {
             Ok(own_brokers) => own_brokers,
-            Err(Failure::Unreachable(reason)) => {
+            Err(ProbeFailure::Unreachable(reason)) => {
                 let message = format!("{server} is unreachable: {reason}");
                 let problem =
                     Problem::degraded("namesrv-unreachable", address, message, "start it, or correct --namesrv");
@@ -60,12 +60,12 @@ pub(super) fn check_namesrvs(namesrvs: &[Namesrv], problems: &mut Vec<Problem>) 
 }
 
 /// Returns the problem for a running server that did not report its state.
-fn unchecked(server: &str, address: &str, failure: &Failure) -> Problem {
+fn unchecked(server: &str, address: &str, failure: &ProbeFailure) -> Problem {
     let remedy = match failure {
-        Failure::Denied(reason) if reason.to_ascii_lowercase().contains("certificate") => {
+        ProbeFailure::Denied(reason) if reason.to_ascii_lowercase().contains("certificate") => {
             "check --tls-ca, --tls-cert and --tls-key, and that the server's certificate is valid for this address"
         }
-        Failure::Denied(_) => {
+        ProbeFailure::Denied(_) => {
             "set ROCKETMQ_ACCESS_KEY and ROCKETMQ_SECRET_KEY to a user with the Get permission on the cluster"
         }
         _ => "check that the address belongs to this kind of server, and read the server's log",
@@ -105,13 +105,13 @@ pub(super) fn check_clusters(survey: &Survey, problems: &mut Vec<Problem>) {
 }
 
 /// Returns whether producers can send to a broker, or `None` if that is unknown.
-pub fn accepts_writes(set: &ReplicaSet, broker: &Broker) -> Option<bool> {
+pub fn accepts_writes(set: &ReplicaSet, broker: &SurveyedBroker) -> Option<bool> {
     match &broker.details {
         _ if !broker.is_master() || set.is_route_read_only => Some(false),
         _ if RaftGroup::from_set(set).is_some_and(|group| !group.has_quorum) => Some(false),
         Ok(details) if bridges::is_log_full(details) => Some(false),
         Ok(details) => Some(details.unready_reason.is_none() && !is_disk_full(details) && !is_read_only(details)),
-        Err(Failure::Unreachable(_)) => Some(false),
+        Err(ProbeFailure::Unreachable(_)) => Some(false),
         Err(_) => None,
     }
 }
@@ -132,7 +132,7 @@ pub fn is_disk_nearly_full(details: &Details) -> bool {
     details.disk_percent() > Some(details.setting("diskSpaceCleanForciblyRatio").unwrap_or(85))
 }
 
-pub(super) fn check_broker(set: &ReplicaSet, broker: &Broker, problems: &mut Vec<Problem>) {
+pub(super) fn check_broker(set: &ReplicaSet, broker: &SurveyedBroker, problems: &mut Vec<Problem>) {
     let (name, address) = (&set.name, &broker.address);
     let server = format!("broker {name} at {address}");
     let mut report = |kind, fault: &str, remedy: &str| {
@@ -140,7 +140,7 @@ pub(super) fn check_broker(set: &ReplicaSet, broker: &Broker, problems: &mut Vec
     };
     let details = match &broker.details {
         Ok(details) => details,
-        Err(Failure::Unreachable(reason)) => {
+        Err(ProbeFailure::Unreachable(reason)) => {
             let remedy =
                 "check that it is running, and that this host can reach the address that it advertises (brokerIP1)";
             return report("broker-unreachable", &format!("is unreachable: {reason}"), remedy);

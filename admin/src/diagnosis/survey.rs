@@ -18,7 +18,7 @@ use skylark_core::wire::request::{Admin, BridgeRequest, Namesrv as NamesrvReques
 use super::catalog::{self, CatalogSurvey};
 use super::differences;
 use super::groups::{self, GroupSurvey};
-use super::probe::Failure;
+use super::probe::ProbeFailure;
 use crate::Invocation;
 use crate::discovery::Departed;
 use crate::operator::{Comparison, EdgeState, join_all};
@@ -54,8 +54,8 @@ pub struct Expected {
 
 pub struct Namesrv {
     pub address: String,
-    pub brokers: Result<OrdSet<Registration>, Failure>,
-    pub topics: Result<OrdSet<String>, Failure>,
+    pub brokers: Result<OrdSet<Registration>, ProbeFailure>,
+    pub topics: Result<OrdSet<String>, ProbeFailure>,
     /// Empty if the NameServer has not reported them.
     pub settings: OrdMap<String, String>,
     /// The brokers that have left recently or hold lite topics.
@@ -78,15 +78,15 @@ pub struct ReplicaSet {
     pub cluster: String,
     pub name: String,
     /// Sorted by broker ID.
-    pub brokers: Vec<Broker>,
+    pub brokers: Vec<SurveyedBroker>,
     /// Whether a NameServer's routes deny writes to these brokers, as they do after `wipeWritePerm`.
     pub is_route_read_only: bool,
 }
 
-pub struct Broker {
+pub struct SurveyedBroker {
     pub id: i64,
     pub address: String,
-    pub details: Result<Details, Failure>,
+    pub details: Result<Details, ProbeFailure>,
 }
 
 /// The state that a broker reports.
@@ -122,7 +122,7 @@ pub async fn collect(cmd: &Invocation, expected: &[Expected]) -> Survey {
         }
     }
     let sets = names.into_iter().map(async |((cluster, name), registrations)| {
-        let brokers = registrations.into_iter().map(async |Registration { id, address, .. }| Broker {
+        let brokers = registrations.into_iter().map(async |Registration { id, address, .. }| SurveyedBroker {
             id: *id,
             address: address.clone(),
             details: ask_broker(cmd, address).await,
@@ -152,8 +152,8 @@ async fn ask_namesrv(cmd: &Invocation, address: &str) -> Namesrv {
     )
     .await;
     let behind_door = brokers.as_ref().ok().and_then(|response| response.field.clone());
-    let brokers = brokers.and_then(|response| ClusterInfo::decode(&response.body).map_err(Failure::malformed));
-    let topics = topics.and_then(|response| TopicList::decode(&response.body).map_err(Failure::malformed));
+    let brokers = brokers.and_then(|response| ClusterInfo::decode(&response.body).map_err(ProbeFailure::malformed));
+    let topics = topics.and_then(|response| TopicList::decode(&response.body).map_err(ProbeFailure::malformed));
     let registrations = |info: ClusterInfo| {
         let sets = info.brokers.into_iter().flat_map(|set| {
             let (cluster, name) = (set.cluster, set.name);
@@ -195,18 +195,18 @@ fn parse_settings(text: &str) -> OrdMap<String, String> {
         .collect()
 }
 
-async fn ask_broker(cmd: &Invocation, address: &str) -> Result<Details, Failure> {
+async fn ask_broker(cmd: &Invocation, address: &str) -> Result<Details, ProbeFailure> {
     let (runtime, settings, replication) = join3(
         cmd.probe(address, Request::BrokerInfo),
         cmd.probe(address, Request::Admin(Admin::Config)),
         cmd.probe(address, Request::Admin(Admin::HaStatus)),
     )
     .await;
-    let runtime = KeyValues::decode(&runtime?.body).map_err(Failure::malformed)?.entries.into_iter().collect();
+    let runtime = KeyValues::decode(&runtime?.body).map_err(ProbeFailure::malformed)?.entries.into_iter().collect();
     let settings = parse_settings(&settings?.text());
     let replication = match replication {
         Ok(response) => response.json().unwrap_or_default(),
-        Err(Failure::Invalid(_)) => Value::Null,
+        Err(ProbeFailure::Invalid(_)) => Value::Null,
         Err(failure) => return Err(failure),
     };
     let mut details = Details { runtime, settings, replication, ..Details::default() };
@@ -216,8 +216,8 @@ async fn ask_broker(cmd: &Invocation, address: &str) -> Result<Details, Failure>
     }
     if details.runtime.contains_key("bridges") || details.runtime.contains_key("lostMessages") {
         let history = cmd.probe(address, Request::Admin(Admin::History { since: Some(Unix(i64::MAX)) })).await?;
-        details.bridges = BridgeStatus::decode_history(&history.body).map_err(Failure::malformed)?;
-        details.losses = LossTable::decode(&history.body).map_err(Failure::malformed)?.losses;
+        details.bridges = BridgeStatus::decode_history(&history.body).map_err(ProbeFailure::malformed)?;
+        details.losses = LossTable::decode(&history.body).map_err(ProbeFailure::malformed)?.losses;
     }
     if details.runtime.contains_key("edges") {
         // Edges do not affect the cluster's health, so neither does a failure to list them.
@@ -271,17 +271,17 @@ impl Survey {
 
 impl ReplicaSet {
     /// Returns the brokers that reported their details.
-    pub fn responding(&self) -> impl Iterator<Item = (&Broker, &Details)> {
+    pub fn responding(&self) -> impl Iterator<Item = (&SurveyedBroker, &Details)> {
         self.brokers.iter().filter_map(|broker| Some((broker, broker.details.as_ref().ok()?)))
     }
 
     /// Returns the responding broker that is registered as the master and has not stepped down since.
-    pub fn master(&self) -> Option<(&Broker, &Details)> {
+    pub fn master(&self) -> Option<(&SurveyedBroker, &Details)> {
         self.responding().find(|(broker, _)| broker.is_master())
     }
 
     /// Returns the role of one of these brokers. The others reveal whether a silent broker is a Raft node.
-    pub fn role(&self, broker: &Broker) -> &'static str {
+    pub fn role(&self, broker: &SurveyedBroker) -> &'static str {
         let is_raft = match &broker.details {
             Ok(details) => details.is_raft(),
             Err(_) => self.responding().any(|(_, details)| details.is_raft()),
@@ -295,7 +295,7 @@ impl ReplicaSet {
     }
 }
 
-impl Broker {
+impl SurveyedBroker {
     pub fn is_master(&self) -> bool {
         let role = self.details.as_ref().ok().and_then(|details| details.runtime.get("brokerRole"));
         self.id == 0 && role.is_none_or(|role| role != "FOLLOWER")

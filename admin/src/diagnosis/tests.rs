@@ -3,20 +3,20 @@
 use serde_json::json;
 use skylark_core::wire::body::bridge::{BridgeState, BridgeStatus, BridgedTopic};
 
-use super::probe::Failure;
-use super::survey::{Broker, Details, Namesrv, ReplicaSet, Survey};
+use super::probe::ProbeFailure;
+use super::survey::{Details, Namesrv, ReplicaSet, Survey, SurveyedBroker};
 use super::{Health, diagnose};
 use super::{Problem, rank_by_count};
 
 /// Returns a responding broker. Each `key=value` word of `values` is both a setting and a runtime statistic.
-fn broker(id: i64, values: &str, replication: serde_json::Value) -> Broker {
+fn broker(id: i64, values: &str, replication: serde_json::Value) -> SurveyedBroker {
     let pairs =
         || values.split(' ').filter_map(|pair| pair.split_once('=')).map(|(k, v)| (k.into(), v.into())).collect();
     let details = Details { runtime: pairs(), settings: pairs(), replication, ..Details::default() };
-    Broker { id, address: format!("host{id}:10911"), details: Ok(details) }
+    SurveyedBroker { id, address: format!("host{id}:10911"), details: Ok(details) }
 }
 
-fn survey(brokers: Vec<Broker>) -> Survey {
+fn survey(brokers: Vec<SurveyedBroker>) -> Survey {
     let namesrv = Namesrv {
         settings: [].into(),
         address: "ns:9876".into(),
@@ -29,7 +29,7 @@ fn survey(brokers: Vec<Broker>) -> Survey {
     Survey { namesrvs: vec![namesrv], sets: vec![set], ..Survey::default() }
 }
 
-fn problems(brokers: Vec<Broker>) -> (Health, Vec<&'static str>) {
+fn problems(brokers: Vec<SurveyedBroker>) -> (Health, Vec<&'static str>) {
     let diagnosis = diagnose(&survey(brokers));
     (diagnosis.health, diagnosis.problems.iter().map(|problem| problem.kind).collect())
 }
@@ -121,7 +121,7 @@ fn leader_without_a_majority_accepts_no_writes() {
         let view = json!({ "raft": { "term": 2, "members": members.collect::<Vec<_>>() } });
         broker(id, &format!("enableDLegerCommitLog=true dLegerSelfId=n{id}"), view)
     };
-    let silent = |id| Broker { details: Err(Failure::Unreachable("no response".into())), ..node(id, &[]) };
+    let silent = |id| SurveyedBroker { details: Err(ProbeFailure::Unreachable("no response".into())), ..node(id, &[]) };
     let states = ["leader", "unreachable", "follower"];
     assert_eq!(problems(vec![node(0, &states), silent(1), node(2, &states)]), (Health::Degraded, vec!["member-down"]));
 
@@ -147,7 +147,7 @@ fn members_of_an_apache_dledger_group_come_from_its_settings() {
     assert_eq!([tolerated(3), tolerated(2)], [1, 0]);
     assert_eq!(problems(vec![node(0), node(1)]), (Health::Degraded, vec!["member-down"]));
 
-    let denied = Broker { details: Err(Failure::Denied("no permission".into())), ..node(0) };
+    let denied = SurveyedBroker { details: Err(ProbeFailure::Denied("no permission".into())), ..node(0) };
     assert_eq!(problems(vec![denied, node(1), node(2)]), (Health::Unknown, vec!["unchecked"]));
 }
 

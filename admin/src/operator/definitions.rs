@@ -13,7 +13,7 @@ use super::user::ACTIONS;
 use crate::CommandError;
 use crate::topic_attributes::{MESSAGE_TYPES, named_attributes, parse_minutes, parse_retention, parse_retention_size};
 
-type Result<T> = std::result::Result<T, String>;
+type Parsed<T> = std::result::Result<T, String>;
 /// Returns the value of an environment variable.
 type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
@@ -51,7 +51,7 @@ pub(super) struct Policy {
 impl Definitions {
     /// Parses a file's contents, and reads the passwords from `variables`.
     pub fn parse(bytes: &[u8], variables: Variables<'_>) -> std::result::Result<Self, CommandError> {
-        let parse = || -> Result<Self> {
+        let parse = || -> Parsed<Self> {
             let text = decode_text(bytes);
             let value: Value = serde_json::from_slice(text.as_bytes())
                 .map_err(|error| format!("{error}; use JSON without comments or trailing commas"))?;
@@ -60,16 +60,16 @@ impl Definitions {
             let root = Field { path: String::new(), name: "", value: &value };
             let [topics, groups, users] = root.fields(["topics", "groups", "users"])?;
             Ok(Self {
-                topics: topics.entries()?.iter().map(parse_topic).collect::<Result<_>>()?,
-                groups: groups.entries()?.iter().map(parse_group).collect::<Result<_>>()?,
-                users: users.entries()?.iter().map(|user| parse_user(user, variables)).collect::<Result<_>>()?,
+                topics: topics.entries()?.iter().map(parse_topic).collect::<Parsed<_>>()?,
+                groups: groups.entries()?.iter().map(parse_group).collect::<Parsed<_>>()?,
+                users: users.entries()?.iter().map(|user| parse_user(user, variables)).collect::<Parsed<_>>()?,
             })
         };
         parse().map_err(|reason| CommandError::Usage(format!("invalid definitions: {}", escape_line(&reason))))
     }
 }
 
-fn parse_topic(topic: &Field<'_>) -> Result<TopicDefinition> {
+fn parse_topic(topic: &Field<'_>) -> Parsed<TopicDefinition> {
     let [kind, queues, retention, size, expiration, attributes] =
         topic.fields(["type", "queues", "retention", "retentionSize", "liteExpiration", "attributes"])?;
     if kind.text()?.is_some_and(|kind| !MESSAGE_TYPES.iter().any(|known| known.eq_ignore_ascii_case(kind))) {
@@ -85,7 +85,7 @@ fn parse_topic(topic: &Field<'_>) -> Result<TopicDefinition> {
     Ok(TopicDefinition { name: topic.resource_name()?, queues: queues.count(1)?, attributes })
 }
 
-fn parse_group(group: &Field<'_>) -> Result<GroupDefinition> {
+fn parse_group(group: &Field<'_>) -> Parsed<GroupDefinition> {
     let [retries, attributes] = group.fields(["retries", "attributes"])?;
     Ok(GroupDefinition {
         name: group.resource_name()?,
@@ -94,7 +94,7 @@ fn parse_group(group: &Field<'_>) -> Result<GroupDefinition> {
     })
 }
 
-fn parse_user(user: &Field<'_>, variables: Variables<'_>) -> Result<UserDefinition> {
+fn parse_user(user: &Field<'_>, variables: Variables<'_>) -> Parsed<UserDefinition> {
     let [variable, allow, deny] = user.fields(["passwordEnv", "allow", "deny"])?;
     let password = variable.text()?.map(|name| {
         let password = variables(name).filter(|password| !password.trim().is_empty());
@@ -115,7 +115,7 @@ fn parse_user(user: &Field<'_>, variables: Variables<'_>) -> Result<UserDefiniti
     Ok(UserDefinition { name: user.name.into(), password: password.transpose()?, policies })
 }
 
-fn parse_policy(user: &str, entry: &Field<'_>, is_allowed: bool) -> Result<Policy> {
+fn parse_policy(user: &str, entry: &Field<'_>, is_allowed: bool) -> Parsed<Policy> {
     let action = |value: &Value| {
         let name = value.as_str()?;
         ACTIONS.into_iter().chain(["All"]).find(|known| known.eq_ignore_ascii_case(name)).map(String::from)
@@ -140,7 +140,7 @@ struct Field<'a> {
 
 impl<'a> Field<'a> {
     /// Returns the fields of an object that may have no others.
-    fn fields<const N: usize>(&self, names: [&'a str; N]) -> Result<[Self; N]> {
+    fn fields<const N: usize>(&self, names: [&'a str; N]) -> Parsed<[Self; N]> {
         match self.entries()?.iter().find(|entry| !names.contains(&entry.name)) {
             Some(unknown) => Err(unknown.error(&format!("unknown field; expected one of {}", names.join(", ")))),
             None => Ok(names.map(|name| self.child(name))),
@@ -148,14 +148,14 @@ impl<'a> Field<'a> {
     }
 
     /// Returns the field's name, which must be valid for a topic or a group.
-    fn resource_name(&self) -> Result<String> {
+    fn resource_name(&self) -> Parsed<String> {
         let is_valid = !self.name.is_empty() && self.name.chars().all(is_name_char);
         is_valid
             .then(|| self.name.into())
             .ok_or_else(|| self.error("invalid name; use only letters, digits, '-', '_', '|' and '%'"))
     }
 
-    fn entries(&self) -> Result<Vec<Self>> {
+    fn entries(&self) -> Parsed<Vec<Self>> {
         match self.value {
             Value::Null => Ok(Vec::new()),
             Value::Object(entries) => Ok(entries.keys().map(|name| self.child(name)).collect()),
@@ -163,7 +163,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    fn attributes(&self) -> Result<Vec<(String, String)>> {
+    fn attributes(&self) -> Parsed<Vec<(String, String)>> {
         let attribute = |entry: &Self| match entry.value.as_str() {
             // A request carries attributes as comma-separated pairs.
             Some(value) if !value.contains(',') && !entry.name.contains([',', '=']) => {
@@ -174,18 +174,18 @@ impl<'a> Field<'a> {
         self.entries()?.iter().map(attribute).collect()
     }
 
-    fn quantity(&self, parse: fn(&str) -> Result<i64>) -> Result<Option<i64>> {
+    fn quantity(&self, parse: fn(&str) -> Parsed<i64>) -> Parsed<Option<i64>> {
         self.text()?.map(parse).transpose().map_err(|reason| self.error(&reason))
     }
 
-    fn text(&self) -> Result<Option<&'a str>> {
+    fn text(&self) -> Parsed<Option<&'a str>> {
         match self.value {
             Value::Null | Value::String(_) => Ok(self.value.as_str()),
             _ => Err(self.error("expected a string")),
         }
     }
 
-    fn count(&self, min: u16) -> Result<Option<i32>> {
+    fn count(&self, min: u16) -> Parsed<Option<i32>> {
         match self.value.as_u64().and_then(|count| u16::try_from(count).ok()).filter(|count| *count >= min) {
             None if !self.value.is_null() => Err(self.error(&format!("expected a whole number from {min} to 65535"))),
             count => Ok(count.map(i32::from)),

@@ -43,6 +43,7 @@ use skylark_core::wire::names::RETRY_PREFIX;
 pub use skylark_core::wire::names::{ONE_OFF_GROUP_PREFIX, RESEND_LOG, is_system_group};
 use skylark_core::wire::request::{Admin, Namesrv, Request};
 
+use crate::Result;
 use crate::discovery::Registry;
 pub use crate::reads::parse_records;
 use crate::reads::route_request;
@@ -69,8 +70,6 @@ pub use topic::{TopicChange, TopicState, TopicUpdate, is_system_topic};
 pub use user::{Permission, PermissionChange, User, normalize_resource};
 
 pub const DLQ_PREFIX: &str = "%DLQ%";
-
-type Result<T> = std::result::Result<T, CommandError>;
 
 /// A master, or the leader of a Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]

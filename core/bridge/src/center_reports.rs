@@ -31,7 +31,7 @@ const UNSUPPORTED_MS: u64 = 24 * 3_600_000;
 
 #[derive(Debug, Default)]
 pub struct CenterReports {
-    masters: VecMap<Arc<str>, Master>,
+    masters: VecMap<Arc<str>, CenterMaster>,
     /// The master that gets the reports while no lane uses one.
     fallback: Option<Arc<str>>,
     /// The number of times that the fallback was chosen. Each choice takes the next master.
@@ -39,7 +39,7 @@ pub struct CenterReports {
 }
 
 #[derive(Debug, Default)]
-struct Master {
+struct CenterMaster {
     ticket: Option<Ticket>,
     /// The last report on the current connection, unless the master refused it.
     sent: Option<EdgeReport>,
@@ -55,7 +55,7 @@ impl CenterReports {
         let cluster = cx.cluster_mut(Side::Remote);
         let mut is_listed = false;
         for address in &targets {
-            let master = self.masters.get_or_insert_with(address.clone(), Master::default);
+            let master = self.masters.get_or_insert_with(address.clone(), CenterMaster::default);
             is_listed |= master.sent.is_some() && master.ticket.is_none();
             if master.is_due(now.mono, report, keepalive_ms, cluster.needs_keepalive(now.mono, address)) {
                 let mut report = report.clone();
@@ -114,12 +114,12 @@ impl CenterReports {
             Code::REQUEST_CODE_NOT_SUPPORTED => UNSUPPORTED_MS,
             _ => REFUSED_MS,
         };
-        *master = Master { retry_at: cx.now.mono.plus_ms(delay_ms), ..Master::default() };
+        *master = CenterMaster { retry_at: cx.now.mono.plus_ms(delay_ms), ..CenterMaster::default() };
     }
 
     pub fn on_failure(&mut self, cx: &mut Context, ticket: Ticket, retry_at: Instant) {
         if let Some((address, master)) = self.masters.iter_mut().find(|(_, master)| master.ticket == Some(ticket)) {
-            *master = Master { retry_at, ..Master::default() };
+            *master = CenterMaster { retry_at, ..CenterMaster::default() };
             self.fallback.take_if(|fallback| fallback == address);
             refresh_masters(cx);
         }
@@ -127,7 +127,7 @@ impl CenterReports {
 
     pub fn on_disconnected(&mut self, address: &str, retry_at: Instant) {
         if let Some(master) = self.masters.get_mut(address) {
-            *master = Master { retry_at, ..Master::default() };
+            *master = CenterMaster { retry_at, ..CenterMaster::default() };
         }
     }
 
@@ -145,7 +145,7 @@ impl CenterReports {
     }
 }
 
-impl Master {
+impl CenterMaster {
     fn is_due(&self, now: Instant, report: &EdgeReport, keepalive_ms: u64, needs_keepalive: bool) -> bool {
         let Some(sent) = &self.sent else { return self.retry_at <= now };
         // The age is unknown until the first message of an inbound backlog has arrived.

@@ -28,7 +28,7 @@ pub struct Scan {
     pub fault: Option<Fault>,
     pub ticket: Option<Ticket>,
     queue_id: i32,
-    step: Step,
+    step: RemovalStep,
     /// The queue count that includes the last used queue.
     used_queues: i32,
     messages: i64,
@@ -36,7 +36,7 @@ pub struct Scan {
 
 /// The next request about the current queue.
 #[derive(Clone, Copy, Debug)]
-enum Step {
+enum RemovalStep {
     End,
     /// The queue has this positive maximum offset.
     Start(i64),
@@ -54,7 +54,7 @@ impl Scan {
             fault: None,
             ticket: None,
             queue_id: read_queues,
-            step: Step::End,
+            step: RemovalStep::End,
             used_queues: read_queues,
             messages: 0,
         }
@@ -69,9 +69,9 @@ impl Scan {
         let Some(address) = cluster.routes.master(&self.broker).cloned() else { return };
         let queue = QueueRef { topic: &names.source_queue, queue_id: self.queue_id };
         let request = match self.step {
-            Step::End => Request::MaxOffset(queue),
-            Step::Start(_) => Request::MinOffset(queue),
-            Step::FirstStoreTime(_) => Request::EarliestStoreTime(queue),
+            RemovalStep::End => Request::MaxOffset(queue),
+            RemovalStep::Start(_) => Request::MinOffset(queue),
+            RemovalStep::FirstStoreTime(_) => Request::EarliestStoreTime(queue),
         };
         self.ticket = Some(cluster.send(now, &address, &request, owner));
     }
@@ -81,15 +81,17 @@ impl Scan {
         let next = self.queue_id.saturating_add(1);
         match (self.step, response.offset().ok().filter(|_| response.is_success())) {
             // A Skylark broker refuses this request for a removed queue, and its minimum is exact.
-            (Step::FirstStoreTime(count), _) => {
+            (RemovalStep::FirstStoreTime(count), _) => {
                 if !response.is_success() || response.timestamp().ok() != Some(-1) {
                     self.messages = self.messages.saturating_add(count);
                 }
-                (self.step, self.queue_id, self.used_queues) = (Step::End, next, next);
+                (self.step, self.queue_id, self.used_queues) = (RemovalStep::End, next, next);
             }
-            (Step::Start(end), Some(start)) => self.step = Step::FirstStoreTime(end - start.clamp(0, end)),
-            (Step::End, Some(end @ 1..)) => self.step = Step::Start(end),
-            (Step::End, Some(_)) => self.queue_id = next,
+            (RemovalStep::Start(end), Some(start)) => {
+                self.step = RemovalStep::FirstStoreTime(end - start.clamp(0, end))
+            }
+            (RemovalStep::End, Some(end @ 1..)) => self.step = RemovalStep::Start(end),
+            (RemovalStep::End, Some(_)) => self.queue_id = next,
             // A Skylark broker refuses the first queue that it has never stored.
             (_, None) if response.code == Code::INVALID_PARAMETER => self.queue_id = i32::MAX,
             (_, None) => {

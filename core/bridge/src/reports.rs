@@ -24,14 +24,14 @@ const REPEAT_MS: u64 = 10_000;
 #[derive(Debug, Default)]
 pub struct Reports {
     /// The state of each master on its current connection.
-    masters: VecMap<Arc<str>, Master>,
+    masters: VecMap<Arc<str>, ReportedMaster>,
     /// The last status that was reported.
     status: Vec<u8>,
     pub check_at: Instant,
 }
 
 #[derive(Debug, Default)]
-struct Master {
+struct ReportedMaster {
     report: Option<Ticket>,
     report_at: Instant,
     /// Whether the broker knows neither reports nor holds, like Apache's.
@@ -56,7 +56,7 @@ impl Reports {
             cluster.routes.invalidate(ALL_BROKERS);
         }
         for address in addresses {
-            let master = self.masters.get_or_insert_with(address.clone(), Master::default);
+            let master = self.masters.get_or_insert_with(address.clone(), ReportedMaster::default);
             if status != self.status {
                 master.report_at = now.mono;
             }

@@ -28,13 +28,13 @@ const RETRY_MS: u64 = 1_000;
 pub struct Saved {
     /// The name of each value's lane, and the text to save. The index is the value's key.
     values: Vec<(String, Option<String>)>,
-    masters: VecMap<String, Master>,
+    masters: VecMap<String, SavedMaster>,
     /// The current store ID, or the seed for the first one.
     store: u64,
 }
 
 #[derive(Debug)]
-struct Master {
+struct SavedMaster {
     address: Arc<str>,
     /// One slot for each key.
     slots: Vec<Slot>,
@@ -106,7 +106,8 @@ impl Saved {
     pub fn advance(&mut self, now: Now, local: &mut Cluster, topic: &str, writer: &str) {
         self.masters.retain(|name, _| local.routes.master(name).is_some());
         for (name, address) in local.routes.masters().iter() {
-            let new = || Master { address: address.clone(), slots: alloc::vec![Slot::default(); self.values.len()] };
+            let new =
+                || SavedMaster { address: address.clone(), slots: alloc::vec![Slot::default(); self.values.len()] };
             let master = self.masters.get_or_insert_entry(name, || (name.clone(), new())).1;
             if master.address != *address {
                 master.address = address.clone();
@@ -179,7 +180,7 @@ impl Saved {
     }
 
     pub fn on_disconnected(&mut self, address: &str) {
-        self.masters.values_mut().filter(|master| *master.address == *address).for_each(Master::close);
+        self.masters.values_mut().filter(|master| *master.address == *address).for_each(SavedMaster::close);
     }
 
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
@@ -196,7 +197,7 @@ impl Saved {
     }
 }
 
-impl Master {
+impl SavedMaster {
     fn close(&mut self) {
         for slot in &mut self.slots {
             (slot.state, slot.request) = (State::Closed, None);

@@ -12,8 +12,8 @@ use crate::prelude::*;
 use crate::retention::DiskUsage;
 use crate::time::Unix;
 pub use payload::{
-    KeptLoad, KeptWrite, Key, LightLoad, LightWrite, MAX_PART_BYTES, PartId, PendingKeys, Purpose, QueueToTrim, SLOT,
-    Seek, Target, TimerLoad, TimerWrite,
+    IndexKey, KeptLoad, KeptWrite, LightLoad, LightWrite, MAX_PART_BYTES, PartId, PendingKeys, Purpose, QueueToTrim,
+    SLOT, Seek, Target, TimerLoad, TimerWrite,
 };
 pub use table::Table;
 

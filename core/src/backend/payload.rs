@@ -23,7 +23,7 @@ pub struct QueueToTrim {
 
 /// One key of a message, ready to be indexed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Key {
+pub struct IndexKey {
     /// The hash of `topic#key`, from `keys::hash`.
     pub hash: u32,
     /// Log position of the message.
@@ -38,7 +38,7 @@ pub struct Key {
 pub struct PendingKeys {
     pub from: LogPos,
     /// The keys, in log order.
-    pub keys: Vec<Key>,
+    pub keys: Vec<IndexKey>,
 }
 
 /// Size of a wheel slot, in bytes.

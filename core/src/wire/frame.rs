@@ -11,7 +11,7 @@ use core::slice;
 
 use super::WireError;
 use super::codes::Language;
-use super::header::{self, Field, Header, HeaderScanner, Span};
+use super::header::{self, FieldSpans, Header, HeaderScanner, Span};
 use crate::ids::{Call, ConnId, RequestId};
 use crate::prelude::*;
 
@@ -28,7 +28,7 @@ const PREFIX: usize = 8;
 #[derive(Debug, Default)]
 pub struct Frames {
     headers: Vec<Header>,
-    fields: Vec<Field>,
+    fields: Vec<FieldSpans>,
 }
 
 impl Frames {
@@ -137,7 +137,7 @@ impl Frames {
 pub struct Frame<'a> {
     header: &'a Header,
     /// The fields of a JSON header.
-    list: &'a [Field],
+    list: &'a [FieldSpans],
     /// The encoded fields of a binary header.
     raw: &'a [u8],
     buf: &'a [u8],
@@ -146,7 +146,7 @@ pub struct Frame<'a> {
 /// An iterator over the fields of a header. Each item is the name and the value of one field.
 #[derive(Clone, Debug)]
 pub struct Fields<'a> {
-    list: slice::Iter<'a, Field>,
+    list: slice::Iter<'a, FieldSpans>,
     raw: &'a [u8],
     buf: &'a [u8],
 }
@@ -239,7 +239,7 @@ impl<'a> Frame<'a> {
     /// Calls `each` with the name and value of every field that has a one-character name. Send requests use such names.
     #[inline]
     pub(super) fn short_fields(&self, mut each: impl FnMut(u8, &'a [u8])) {
-        for Field { key, value } in self.list {
+        for FieldSpans { key, value } in self.list {
             if let [name] = key.slice(self.buf) {
                 each(*name, value.slice(self.buf));
             }

@@ -39,7 +39,7 @@ impl Span {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Field {
+pub(super) struct FieldSpans {
     pub(super) key: Span,
     pub(super) value: Span,
 }
@@ -83,7 +83,7 @@ pub(super) fn short_field(fields: &[u8]) -> Option<(u8, &[u8], &[u8])> {
 pub(super) struct HeaderScanner<'b, 'f> {
     buf: &'b mut [u8],
     at: usize,
-    fields: &'f mut Vec<Field>,
+    fields: &'f mut Vec<FieldSpans>,
     first_field: usize,
     /// Set if the scan stopped because the header exceeds a limit. If the scan fails and this is `None`, the header is
     /// malformed.
@@ -93,7 +93,7 @@ pub(super) struct HeaderScanner<'b, 'f> {
 impl<'b, 'f> HeaderScanner<'b, 'f> {
     /// Creates a scanner for the header from `at` to the end of `buf`. The scanner appends the header's fields to
     /// `fields`.
-    pub(super) fn new(buf: &'b mut [u8], at: usize, fields: &'f mut Vec<Field>) -> Self {
+    pub(super) fn new(buf: &'b mut [u8], at: usize, fields: &'f mut Vec<FieldSpans>) -> Self {
         let first_field = fields.len();
         Self { buf, at, fields, first_field, error: None }
     }
@@ -113,7 +113,7 @@ impl<'b, 'f> HeaderScanner<'b, 'f> {
             self.error = Some(WireError::TooLong { item: "header field count", max: MAX_FIELDS });
             return None;
         }
-        self.fields.push(Field { key, value });
+        self.fields.push(FieldSpans { key, value });
         Some(())
     }
 

@@ -57,7 +57,7 @@ const HEADER_LEN: usize = 40;
 
 /// The archive header, which describes the exported log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Header {
+pub struct ArchiveHeader {
     /// Size of a log segment, in bytes.
     pub segment: u64,
     /// The first retained log position, which is the start of a segment.
@@ -167,7 +167,7 @@ pub struct Writer(crc32fast::Hasher);
 
 impl Writer {
     /// Starts an archive that will contain `tables`. Returns the writer and the encoded header.
-    pub fn new(header: &Header, tables: &[(Table, Vec<u8>)]) -> (Self, Vec<u8>) {
+    pub fn new(header: &ArchiveHeader, tables: &[(Table, Vec<u8>)]) -> (Self, Vec<u8>) {
         let mut out = Vec::with_capacity(HEADER_LEN);
         out.extend(MAGIC);
         let has_cluster_state = tables.iter().any(|(table, _)| matches!(table, Table::Catalog | Table::Settings));
@@ -249,7 +249,7 @@ pub struct Reader {
     consumed: usize,
     /// File offset of the first byte of `bytes`.
     base_offset: u64,
-    header: Option<Header>,
+    header: Option<ArchiveHeader>,
     /// The lowest position at which the next log section may start.
     next_log_pos: LogPos,
     /// The position at which the next light section must start.
@@ -272,7 +272,7 @@ impl Reader {
     }
 
     /// Returns the header, once [`next_section`](Self::next_section) has decoded it.
-    pub fn header(&self) -> Option<Header> {
+    pub fn header(&self) -> Option<ArchiveHeader> {
         self.header
     }
 
@@ -317,7 +317,7 @@ impl Reader {
         }
     }
 
-    fn read_header(&mut self) -> Result<Option<Header>, ArchiveError> {
+    fn read_header(&mut self) -> Result<Option<ArchiveHeader>, ArchiveError> {
         let Some((magic, rest)) = self.bytes.split_first_chunk::<8>() else { return Ok(None) };
         if *magic != MAGIC {
             return Err(ArchiveError::NotAnArchive);
@@ -338,7 +338,7 @@ impl Reader {
             return Err(ArchiveError::Invalid("invalid log bounds"));
         }
         self.next_log_pos = LogPos(first);
-        Ok(Some(Header {
+        Ok(Some(ArchiveHeader {
             segment,
             first: LogPos(first),
             end: LogPos(end),
@@ -366,7 +366,7 @@ impl Reader {
     }
 }
 
-fn decode_section(header: Header, next_log_pos: &mut LogPos, bytes: &[u8]) -> Result<Section, ArchiveError> {
+fn decode_section(header: ArchiveHeader, next_log_pos: &mut LogPos, bytes: &[u8]) -> Result<Section, ArchiveError> {
     let content = &bytes[5..];
     let invalid = ArchiveError::Invalid("an invalid section");
     match bytes[0] {
@@ -472,8 +472,8 @@ mod tests {
     use crate::conformance::sample;
     use skylark_core::record::FILLER_MAGIC;
 
-    const HEADER: Header =
-        Header { kept: false, segment: 64 << 10, first: LogPos(128 << 10), end: LogPos(1 << 20), light: false };
+    const HEADER: ArchiveHeader =
+        ArchiveHeader { kept: false, segment: 64 << 10, first: LogPos(128 << 10), end: LogPos(1 << 20), light: false };
 
     fn sections() -> Vec<Section> {
         let first = sample(HEADER.first, "T", 0, 5, b"hello");
@@ -605,9 +605,9 @@ mod tests {
         let twice = [Section::Log(HEADER.first, record.clone()), Section::Log(HEADER.first, record), Section::End];
         assert!(matches!(read(&file(&twice), 4096), Err(ArchiveError::Invalid(_))));
         for header in [
-            Header { segment: 0, ..HEADER },
-            Header { first: LogPos(5), ..HEADER },
-            Header { end: LogPos(0), ..HEADER },
+            ArchiveHeader { segment: 0, ..HEADER },
+            ArchiveHeader { first: LogPos(5), ..HEADER },
+            ArchiveHeader { end: LogPos(0), ..HEADER },
         ] {
             let mut reader = Reader::new();
             reader.push(&Writer::new(&header, &[]).1);
@@ -623,7 +623,7 @@ mod tests {
             (false, Table::Catalog, 3),
             (true, Table::Settings, 4),
         ] {
-            let (header, mut reader) = (Header { light, ..HEADER }, Reader::default());
+            let (header, mut reader) = (ArchiveHeader { light, ..HEADER }, Reader::default());
             let (_, bytes) = Writer::new(&header, &[(table, Vec::new())]);
             reader.push(&bytes);
             assert_eq!((bytes[11], reader.next_section(), reader.header()), (version, Ok(None), Some(header)));

@@ -81,7 +81,7 @@ impl fmt::Debug for ChunkSlice {
 }
 
 #[derive(Debug)]
-struct Slot {
+struct ChunkSlot {
     /// Length of the chunk. Only an upper bound until the chunk is loaded.
     len: u64,
     bytes: Option<Arc<Vec<u8>>>,
@@ -105,7 +105,7 @@ pub struct ChunkEdit {
 #[derive(Debug)]
 pub struct Chunks {
     start: LogPos,
-    slots: OrdMap<LogPos, Slot>,
+    slots: OrdMap<LogPos, ChunkSlot>,
     /// Start positions of the chunks in memory, in eviction order (oldest first). May include chunks that no longer
     /// exist.
     order: VecDeque<LogPos>,
@@ -123,7 +123,7 @@ impl Chunks {
     pub fn restore(budget: u64, start: LogPos, keys: &[LogPos], end: LogPos) -> Self {
         let ends = keys.iter().skip(1).copied().chain([end]);
         let slot = |(at, end): (&LogPos, LogPos)| {
-            (*at, Slot { len: end.0.saturating_sub(at.0), bytes: None, verified: false, padding: 0 })
+            (*at, ChunkSlot { len: end.0.saturating_sub(at.0), bytes: None, verified: false, padding: 0 })
         };
         Self { start, slots: keys.iter().zip(ends).map(slot).collect(), ..Self::new(budget) }
     }
@@ -155,7 +155,8 @@ impl Chunks {
         let len = bytes.len() as u64;
         self.resident += len;
         self.order.push_back(at);
-        self.slots.insert(at, Slot { len, padding: padding_after(&bytes), bytes: Some(Arc::new(bytes)), verified });
+        self.slots
+            .insert(at, ChunkSlot { len, padding: padding_after(&bytes), bytes: Some(Arc::new(bytes)), verified });
     }
 
     /// Merges adjacent small log chunks into one, working backward from the chunk at `last`. Does nothing until there

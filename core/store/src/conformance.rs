@@ -84,14 +84,14 @@ fn load(backend: &mut impl Backend, miss: CacheMiss) -> Vec<u8> {
 }
 
 /// A commit log and ConsumeQueues that write to a backend, as in the broker.
-struct Writer {
+struct TestLog {
     log: CommitLog,
     queues: ConsumeQueues,
     rng: Rng,
     records: Vec<(LogPos, Vec<u8>)>,
 }
 
-impl Writer {
+impl TestLog {
     fn new() -> Self {
         let (log, queues) = (CommitLog::new(SEGMENT, LogPos(0)), ConsumeQueues::new(true));
         Self { log, queues, rng: Rng(1), records: Vec::new() }
@@ -186,7 +186,7 @@ impl Writer {
 }
 
 fn appended_records_are_readable(backend: &mut impl Backend) {
-    let mut writer = Writer::new();
+    let mut writer = TestLog::new();
     for round in 0..12 {
         for n in 0..40 {
             let body = if n == 7 { 300_000 } else { writer.rng.below(3000) };
@@ -214,7 +214,7 @@ fn appended_records_are_readable(backend: &mut impl Backend) {
 
 fn full_store_rejects_appends_without_changes(backend: &mut impl Backend) {
     // Upholds guarantee STO-1.
-    let mut writer = Writer::new();
+    let mut writer = TestLog::new();
     let capacity = loop {
         match writer.append(backend, 0, 100_000) {
             Ok(at) => assert!(at.0 < 6 * SEGMENT, "the backend never reported that it is full"),
@@ -276,7 +276,7 @@ fn tables_are_replaced(backend: &mut impl Backend) {
 }
 
 fn reopen_preserves_all_data(backend: &mut impl Backend) {
-    let mut writer = Writer::new();
+    let mut writer = TestLog::new();
     for n in 0..2000 {
         writer.append(backend, n % 5, 2000).expect("append");
     }
@@ -322,7 +322,7 @@ fn reopen_preserves_all_data(backend: &mut impl Backend) {
 }
 
 fn truncated_records_are_replaced_by_new_appends(backend: &mut impl Backend) {
-    let mut writer = Writer::new();
+    let mut writer = TestLog::new();
     for n in 0..1000 {
         writer.append(backend, n % 5, 2000).expect("append");
     }
@@ -351,7 +351,7 @@ fn truncated_records_are_replaced_by_new_appends(backend: &mut impl Backend) {
 
 fn delete_segments_removes_only_older_data(backend: &mut impl Backend) {
     // Upholds guarantee DUR-8.
-    let mut writer = Writer::new();
+    let mut writer = TestLog::new();
     for n in 0..3000 {
         writer.append(backend, n % 5, 2000).expect("append");
     }
@@ -426,7 +426,7 @@ fn lookup(backend: &mut impl Backend, key: &str, log_end: LogPos) -> Vec<LogPos>
 
 fn index_finds_messages_by_key(backend: &mut impl Backend) {
     // STO-4: lookups also work after a restart, including for messages appended after the restart.
-    let mut writer = Writer::new();
+    let mut writer = TestLog::new();
     for round in 0..3 {
         for n in 0..300 {
             let body = writer.rng.below(9000);

@@ -42,7 +42,7 @@ impl Fingerprint {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Entry {
+struct DedupEntry {
     fingerprint: Fingerprint,
     at: LogPos,
     /// The store time in Unix seconds.
@@ -54,7 +54,7 @@ struct Entry {
 #[derive(Debug, Default)]
 pub struct DedupWindow {
     /// In log order.
-    entries: VecDeque<Entry>,
+    entries: VecDeque<DedupEntry>,
     /// The number of the first entry. Numbers wrap around; a stale one only leads a search into another chain.
     first: u32,
     /// The count of entries, from the first, that are in their chains.
@@ -78,7 +78,12 @@ impl DedupWindow {
             self.evicted += 1;
             self.remove_first();
         }
-        self.entries.push_back(Entry { fingerprint: Fingerprint(header), at, stored: seconds(stored), previous: 0 });
+        self.entries.push_back(DedupEntry {
+            fingerprint: Fingerprint(header),
+            at,
+            stored: seconds(stored),
+            previous: 0,
+        });
     }
 
     /// Makes all entries visible to [`Self::find`].
@@ -105,7 +110,7 @@ impl DedupWindow {
     }
 
     #[inline]
-    fn find_by(&self, fingerprint: Fingerprint, is_match: impl Fn(Fingerprint) -> bool) -> Option<&Entry> {
+    fn find_by(&self, fingerprint: Fingerprint, is_match: impl Fn(Fingerprint) -> bool) -> Option<&DedupEntry> {
         let mut end = Some(self.linked).filter(|linked| *linked > 0)?;
         let mut number = self.slots[self.slot(fingerprint)];
         loop {

@@ -17,17 +17,17 @@ use super::keys::MAX_BYTES;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-type Failure = Box<dyn Error + Send + Sync>;
+type FetchFailure = Box<dyn Error + Send + Sync>;
 
 #[derive(Debug)]
-pub(super) struct Endpoint {
+pub(super) struct KeyEndpoint {
     uri: Uri,
     /// The host without the brackets of an IPv6 address.
     host: String,
     is_tls: bool,
 }
 
-impl Endpoint {
+impl KeyEndpoint {
     pub(super) fn parse(url: &str) -> Result<Self, String> {
         let uri: Uri = url.parse().map_err(|error| format!("{error}; expected https://HOST/PATH"))?;
         if uri.authority().is_some_and(|authority| authority.as_str().contains('@')) {
@@ -49,7 +49,7 @@ impl Endpoint {
         }
     }
 
-    async fn download(&self) -> Result<Vec<u8>, Failure> {
+    async fn download(&self) -> Result<Vec<u8>, FetchFailure> {
         let port = self.uri.port_u16().unwrap_or(if self.is_tls { 443 } else { 80 });
         let stream = TcpStream::connect((self.host.as_str(), port)).await?;
         if !self.is_tls {
@@ -60,7 +60,7 @@ impl Endpoint {
         self.exchange(connector.connect(&format!("{}:{port}", self.host), stream).await?).await
     }
 
-    async fn exchange(&self, stream: impl AsyncRead + AsyncWrite + Unpin) -> Result<Vec<u8>, Failure> {
+    async fn exchange(&self, stream: impl AsyncRead + AsyncWrite + Unpin) -> Result<Vec<u8>, FetchFailure> {
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         let request = Request::get(self.uri.path_and_query().map_or("/", |path| path.as_str()))
             .header(HOST, self.uri.authority().map_or("", |authority| authority.as_str()))

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::fetch::Endpoint;
+use super::fetch::KeyEndpoint;
 use super::keys::{KeySet, MAX_BYTES};
 
 /// Minimum time between two loads. Anyone can trigger a load by presenting a token with an unknown key ID.
@@ -22,14 +22,14 @@ pub(super) const PERIOD: Duration = Duration::from_mins(5);
 const NO_KEYS: &str = "it has no public signing key for RS256 (2048 bits or more), ES256 or EdDSA";
 
 #[derive(Debug)]
-enum Source {
+enum KeySource {
     File(PathBuf),
-    Url(Endpoint),
+    Url(KeyEndpoint),
 }
 
 #[derive(Debug)]
 pub(super) struct Jwks {
-    source: Source,
+    source: KeySource,
     keys: Mutex<Arc<KeySet>>,
     /// The time at which the last load ended. The lock is held during a load, so that other callers wait for its result.
     loaded_at: tokio::sync::Mutex<Option<Instant>>,
@@ -39,13 +39,13 @@ impl Jwks {
     /// Reads the file at `location`, or validates it as a URL.
     pub(super) fn open(location: &str) -> Result<Self, String> {
         let (source, keys) = if location.contains("://") {
-            let endpoint = Endpoint::parse(location).map_err(|reason| format!("invalid tokenJwks URL: {reason}"))?;
-            (Source::Url(endpoint), KeySet::default())
+            let endpoint = KeyEndpoint::parse(location).map_err(|reason| format!("invalid tokenJwks URL: {reason}"))?;
+            (KeySource::Url(endpoint), KeySet::default())
         } else {
             let keys = read_file(location.as_ref()).and_then(|bytes| KeySet::parse(&bytes));
             let keys = keys.and_then(|keys| if keys.is_empty() { Err(NO_KEYS.into()) } else { Ok(keys) });
             let keys = keys.map_err(|reason| format!("cannot load the tokenJwks file {location}: {reason}"))?;
-            (Source::File(location.into()), keys)
+            (KeySource::File(location.into()), keys)
         };
         Ok(Self { source, keys: Mutex::new(Arc::new(keys)), loaded_at: tokio::sync::Mutex::default() })
     }
@@ -61,7 +61,7 @@ impl Jwks {
             if !std::mem::take(&mut is_loaded) {
                 jwks.reload().await;
             }
-            let is_downloaded = matches!(jwks.source, Source::Url(_)) && !jwks.keys().is_empty();
+            let is_downloaded = matches!(jwks.source, KeySource::Url(_)) && !jwks.keys().is_empty();
             drop(jwks);
             tokio::time::sleep(if is_downloaded { PERIOD } else { MIN_INTERVAL }).await;
         }
@@ -83,8 +83,8 @@ impl Jwks {
             return;
         }
         let bytes = match &self.source {
-            Source::Url(endpoint) => endpoint.get().await,
-            Source::File(path) => {
+            KeySource::Url(endpoint) => endpoint.get().await,
+            KeySource::File(path) => {
                 let path = path.clone();
                 tokio::task::spawn_blocking(move || read_file(&path))
                     .await

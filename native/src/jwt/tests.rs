@@ -170,7 +170,7 @@ fn documented_settings_admit_only_the_users_of_each_identity_provider() {
     ] {
         let row = manual.lines().find(|line| line.starts_with(&format!("| {provider} |"))).expect(provider);
         let cells: Vec<_> = row.split('|').map(|cell| cell.trim_matches([' ', '`'])).collect();
-        assert!(fetch::Endpoint::parse(&cells[3].replace("ISSUER", cells[2])).is_ok(), "{row}");
+        assert!(fetch::KeyEndpoint::parse(&cells[3].replace("ISSUER", cells[2])).is_ok(), "{row}");
         let config = TokenConfig {
             issuer: cells[2].into(),
             audience: cells[4].into(),
@@ -250,10 +250,10 @@ fn key_file_is_read_in_any_encoding_and_unusable_ones_fail_at_startup() {
 #[test]
 fn key_url_must_be_https_or_loopback() {
     for url in ["http://id.example/keys", "http://127.0.0.1.example/", "ftp://localhost/", "https://a:b@id.example/"] {
-        assert!(fetch::Endpoint::parse(url).is_err(), "{url}");
+        assert!(fetch::KeyEndpoint::parse(url).is_err(), "{url}");
     }
     for url in ["https://id.example/keys", "http://localhost:1/", "http://[::1]:1/keys"] {
-        assert!(fetch::Endpoint::parse(url).is_ok(), "{url}");
+        assert!(fetch::KeyEndpoint::parse(url).is_ok(), "{url}");
     }
 }
 
@@ -375,6 +375,6 @@ async fn withdrawn_key_is_dropped_by_the_periodic_reload() {
 async fn silent_key_server_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let url = format!("http://{}/", listener.local_addr().expect("an address"));
-    let error = fetch::Endpoint::parse(&url).expect("a valid URL").get().await.expect_err("no response");
+    let error = fetch::KeyEndpoint::parse(&url).expect("a valid URL").get().await.expect_err("no response");
     assert!(error.contains("did not respond within 5 s"), "{error}");
 }

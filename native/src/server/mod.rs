@@ -20,3 +20,8 @@ mod session;
 pub(crate) mod sign_ins;
 pub mod traits;
 pub(super) mod write_buffer;
+
+use skylark_broker::Broker;
+use skylark_file_store::{LogReader, OsFileSystem};
+
+type FileBroker = Broker<LogReader<OsFileSystem>>;

@@ -22,7 +22,7 @@ use crate::server::mailbox::{Mailbox, Outbound};
 use crate::server::traits::{Admission, ServerMachine};
 
 /// A response that has not been read. It fails if the session closes first.
-pub(crate) type Response<L> = oneshot::Receiver<Reply<L>>;
+pub(crate) type PendingReply<L> = oneshot::Receiver<Reply<L>>;
 
 /// A registered connection. Dropping it cancels its parked requests.
 pub(crate) struct Session<M: ServerMachine> {
@@ -108,7 +108,7 @@ impl<M: ServerMachine> Session<M> {
         &self,
         request: &Request<'_>,
         drain: impl FnMut() -> F,
-    ) -> Result<(Call, Response<M::LogSlice>), NotAccepted> {
+    ) -> Result<(Call, PendingReply<M::LogSlice>), NotAccepted> {
         let ((sender, response), call) = (oneshot::channel(), self.new_call(request));
         self.inbox.state().pending.insert(call.opaque, sender);
         let result = self.submit_call(call, request, drain).await;

@@ -21,7 +21,7 @@ use skylark_core::ids::LogPos;
 use skylark_core::time::Unix;
 use skylark_store::ReadResult;
 use skylark_store::index::{
-    EntryChecksum, IndexFile, IndexHeader, IndexLayout, IndexQuery, IndexResult, Key, PendingKeys, RandomAccess,
+    EntryChecksum, IndexFile, IndexHeader, IndexKey, IndexLayout, IndexQuery, IndexResult, PendingKeys, RandomAccess,
     SearchEnd, keys,
 };
 
@@ -353,7 +353,7 @@ impl<F: FileSystem> KeyIndex<F> {
         }
     }
 
-    fn append(&mut self, mut keys: &[Key]) -> io::Result<()> {
+    fn append(&mut self, mut keys: &[IndexKey]) -> io::Result<()> {
         if !keys.is_empty() && self.fs.space(&self.root).is_ok_and(|space| space.free < MIN_FREE) {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -493,7 +493,7 @@ pub(super) fn scan_keys<F: FileSystem>(
     at: LogPos,
     stop: LogPos,
     log_end: LogPos,
-    out: &mut Vec<Key>,
+    out: &mut Vec<IndexKey>,
 ) -> io::Result<LogPos> {
     // Retention may have deleted this range in the meantime.
     if at < log.first() {

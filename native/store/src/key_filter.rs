@@ -10,7 +10,7 @@
 use std::io;
 
 use skylark_store::kept::PartId;
-use skylark_store::kept::part::Index;
+use skylark_store::kept::part::PartIndex;
 
 use super::fs::{self, File};
 
@@ -44,7 +44,7 @@ impl KeyFilter {
     /// Writes the filter for `index`. Does nothing if the index is corrupt, or if the write would hide a truncation.
     pub fn write(self, file: &impl File, index: &[u8]) -> io::Result<()> {
         let is_complete = file.size()? >= self.part.len.into();
-        let Some(index) = Index::decode(index, 0).filter(|_| is_complete) else { return Ok(()) };
+        let Some(index) = PartIndex::decode(index, 0).filter(|_| is_complete) else { return Ok(()) };
         let mut blocks = vec![[0; BLOCK_BYTES]; self.blocks];
         for (number, bits) in index.keys.iter().map(|(hash, _)| self.locate(*hash)) {
             for bit in bits {

@@ -26,7 +26,7 @@ use crate::node::{self, Machine, Role, broker_name};
 use crate::plan::Plan;
 use crate::workload::topic_name;
 use crate::world::World;
-use history::{Change, History, Scope, Value};
+use history::{Change, ItemHistory, Scope, Value};
 
 /// The items that the operator changes. Each user after [`SHARED_ITEMS`] is created once, and locked out permanently.
 pub const ITEMS: [(Kind, &str); 9] = [
@@ -75,7 +75,7 @@ pub struct CatalogRun {
     is_checked: bool,
     /// The brokers that have lost their store since the copies last converged.
     outdated: BTreeSet<usize>,
-    histories: [History; ITEMS.len()],
+    histories: [ItemHistory; ITEMS.len()],
     change_count: i32,
     /// The items that the operator has tried to create.
     created: BTreeSet<usize>,

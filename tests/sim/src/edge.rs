@@ -34,12 +34,12 @@ use skylark_core::wire::request::{Lane, Request};
 use skylark_store::StoreRequest;
 use skylark_store::kept::{KeptWrite, PartId};
 
-use self::center::{Change, Goal, Phase};
+use self::center::{CenterChange, Goal, Phase};
 use crate::net::ByteCut;
 use crate::node::{self, Machine, Role};
 use crate::workload::ScheduledAction;
 use crate::world::{Event, World};
-pub use history::History;
+pub use history::BrokerHistory;
 pub use topology::{EdgeNode, STREAMS, edge_node, remote_site};
 pub use workload::{APPLICATION, Publication, Style};
 
@@ -47,7 +47,7 @@ pub use workload::{APPLICATION, Publication, Style};
 #[derive(Default)]
 pub struct Edges {
     /// The records of each broker, by node id. A master and its slave, or a Raft group, have one history.
-    pub histories: BTreeMap<usize, History>,
+    pub histories: BTreeMap<usize, BrokerHistory>,
     /// The numbers of the messages whose send was acknowledged, except for delayed messages.
     pub acked: BTreeSet<u64>,
     /// The pending cut of each edge's uplink.
@@ -60,7 +60,7 @@ pub struct Edges {
     sends: BTreeMap<(usize, u64, SendId), u64>,
     /// The number of held messages that each broker's earlier incarnations reported as dropped.
     reported_drops: BTreeMap<usize, u64>,
-    change: Option<Change>,
+    change: Option<CenterChange>,
     /// The topics in which the center's move has dead-lettered a message.
     topics_with_gaps: BTreeSet<String>,
     /// The originals of the migrated records, with their brokers, by message number.
@@ -399,9 +399,9 @@ impl World {
         self.history(broker).follow(&disk, until);
     }
 
-    fn history(&mut self, broker: usize) -> &mut History {
+    fn history(&mut self, broker: usize) -> &mut BrokerHistory {
         let segment = self.plan.cluster.segment << 10;
-        self.edges.histories.entry(broker).or_insert_with(|| History::new(segment))
+        self.edges.histories.entry(broker).or_insert_with(|| BrokerHistory::new(segment))
     }
 
     /// Returns the number of held messages that the running broker on `node` reports as dropped.

@@ -80,7 +80,7 @@ extern "C" {
 /// The client object exported to JavaScript. Runs the `skylark_core` client state machine and manages its connections.
 #[wasm_bindgen]
 pub struct Driver {
-    driver: driver::Driver<Client, JsHost>,
+    driver: driver::DriverHandle<Client, JsHost>,
     producers: Vec<Producer>,
 }
 
@@ -121,7 +121,7 @@ impl Driver {
             client.set_local();
         }
         let js_host = JsHost { host, queues: RefCell::default() };
-        Ok(Self { driver: driver::Driver::new(client, js_host), producers: Vec::new() })
+        Ok(Self { driver: driver::DriverHandle::new(client, js_host), producers: Vec::new() })
     }
 
     /// Responds to the `tokenNeeded` callback. `text` is a token, or the reason that there is none.

@@ -1,7 +1,7 @@
 //! Drives one core state machine: its connections, its timer and its output loop.
 //!
 //! Received bytes pass through each connection's session into the state machine. An *iteration*
-//! ([`Driver::run_iteration`]) then drains the outputs, sends each connection's bytes in one message, delivers the
+//! ([`DriverHandle::run_iteration`]) then drains the outputs, sends each connection's bytes in one message, delivers the
 //! events, and sets the timer. A *command* is a client API call from JavaScript, such as a send. It schedules an
 //! iteration as a microtask, so consecutive commands share one iteration. During a long sequence of commands, buffered
 //! requests are also sent after every [`Link::send_batch_size`] commands.
@@ -89,7 +89,7 @@ pub(crate) trait Host<E>: 'static {
     /// passes a connection event to the state machine.
     #[cfg(feature = "client")]
     fn flush_commands(&self) {}
-    /// Schedules [`Driver::run_iteration`] as a JavaScript microtask. The driver calls this on the first client API
+    /// Schedules [`DriverHandle::run_iteration`] as a JavaScript microtask. The driver calls this on the first client API
     /// call after each `run_iteration`.
     #[cfg(feature = "client")]
     fn schedule_iteration(&self) {}
@@ -101,7 +101,7 @@ pub(crate) trait Host<E>: 'static {
     #[cfg(feature = "member")]
     fn reopen(&self, _resync: Resync) {}
 
-    /// Called when the timer fires. Returns `true` if the host will call [`Driver::fire_timer`] from another task.
+    /// Called when the timer fires. Returns `true` if the host will call [`DriverHandle::fire_timer`] from another task.
     fn defer_timer(&self) -> bool {
         false
     }
@@ -112,11 +112,11 @@ pub(crate) trait Host<E>: 'static {
 pub(crate) type MachineFn<'a, M> = &'a mut dyn FnMut(&mut M, Now);
 
 /// A handle to a running state machine. Clones share the same state.
-pub(crate) struct Driver<M: WasmMachine, H: Host<M::Event> + ?Sized>(Rc<Shared<M, H>>);
+pub(crate) struct DriverHandle<M: WasmMachine, H: Host<M::Event> + ?Sized>(Rc<Shared<M, H>>);
 
 /// The driver of a broker or a NameServer. Its host is a trait object, so that all kinds of cluster share its code.
 #[cfg(feature = "broker")]
-pub(crate) type ServerDriver<M> = Driver<M, dyn Host<skylark_core::machine::Never>>;
+pub(crate) type ServerDriver<M> = DriverHandle<M, dyn Host<skylark_core::machine::Never>>;
 
 struct Shared<M: WasmMachine, H: ?Sized> {
     state: RefCell<State<M>>,
@@ -134,7 +134,7 @@ struct State<M: WasmMachine> {
     /// call to `run_iteration` is already scheduled.
     #[cfg(feature = "client")]
     commands: usize,
-    /// The current time as last read by [`Driver::command`].
+    /// The current time as last read by [`DriverHandle::command`].
     #[cfg(feature = "client")]
     cached_now: Now,
 }
@@ -156,13 +156,13 @@ enum Effect<E> {
     Deliver(Vec<E>),
 }
 
-impl<M: WasmMachine, H: Host<M::Event> + ?Sized> Clone for Driver<M, H> {
+impl<M: WasmMachine, H: Host<M::Event> + ?Sized> Clone for DriverHandle<M, H> {
     fn clone(&self) -> Self {
         Self(Rc::clone(&self.0))
     }
 }
 
-impl<M: WasmMachine, H: Host<M::Event>> Driver<M, H> {
+impl<M: WasmMachine, H: Host<M::Event>> DriverHandle<M, H> {
     pub(crate) fn new(machine: M, host: H) -> Self {
         let state = State {
             machine,
@@ -181,12 +181,12 @@ impl<M: WasmMachine, H: Host<M::Event>> Driver<M, H> {
 
     /// Hides the type of the host.
     #[cfg(feature = "broker")]
-    pub(crate) fn erased(self) -> Driver<M, dyn Host<M::Event>> {
-        Driver(self.0)
+    pub(crate) fn erased(self) -> DriverHandle<M, dyn Host<M::Event>> {
+        DriverHandle(self.0)
     }
 }
 
-impl<M: WasmMachine, H: Host<M::Event> + ?Sized> Driver<M, H> {
+impl<M: WasmMachine, H: Host<M::Event> + ?Sized> DriverHandle<M, H> {
     /// Runs `command`, a client API call, on the state machine. Schedules `run_iteration` to perform the resulting I/O.
     #[cfg(feature = "client")]
     pub(crate) fn command<T>(&self, command: impl FnOnce(&mut M, Now) -> T) -> T {
@@ -283,7 +283,7 @@ impl<M: WasmMachine, H: Host<M::Event> + ?Sized> Driver<M, H> {
         self.run_iteration();
     }
 
-    /// Returns a function that calls [`Driver::with_machine`] through a weak reference, so that the state machine's
+    /// Returns a function that calls [`DriverHandle::with_machine`] through a weak reference, so that the state machine's
     /// store can hold the function without creating a reference cycle.
     #[cfg(feature = "broker")]
     pub(crate) fn weak_handle(&self) -> impl Fn(MachineFn<'_, M>) + use<M, H> {

@@ -9,7 +9,7 @@ use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::Request;
 use skylark_http::NotAccepted;
 
-use super::{Driver, Host, WasmMachine, now};
+use super::{DriverHandle, Host, WasmMachine, now};
 
 /// A response, with the id of its request.
 type Tagged<L> = (i32, Reply<L>);
@@ -31,7 +31,7 @@ impl<L> Sessions<L> {
     }
 }
 
-impl<M: WasmMachine, H: Host<M::Event> + ?Sized> Driver<M, H> {
+impl<M: WasmMachine, H: Host<M::Event> + ?Sized> DriverHandle<M, H> {
     pub(crate) fn read<R>(&self, read: impl FnOnce(&M) -> R) -> R {
         read(&self.0.state.borrow().machine)
     }

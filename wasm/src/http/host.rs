@@ -19,23 +19,23 @@ use crate::single_node::BrokerDriver;
 use crate::store::backend::Backend;
 
 #[derive(Clone)]
-pub(super) struct Host {
+pub(super) struct HttpHost {
     pub(super) api: Rc<Api>,
     pub(super) caller: Caller,
     pub(super) share: Rc<Share>,
 }
 
-pub(super) struct Conn(BrokerDriver, ConnId);
+pub(super) struct HttpConn(BrokerDriver, ConnId);
 
-impl Drop for Conn {
+impl Drop for HttpConn {
     fn drop(&mut self) {
         self.0.close_session(self.1);
     }
 }
 
-impl skylark_http::Host for Host {
+impl skylark_http::Host for HttpHost {
     type Store = Backend;
-    type Conn = Conn;
+    type HttpConn = HttpConn;
     type Charge = Charge;
     type Sleep = TimeoutFuture;
     type Remotes = Infallible;
@@ -74,10 +74,10 @@ impl skylark_http::Host for Host {
 
     fn session(&self) -> Session<Self> {
         let (id, replies) = self.api.broker.open_session(self.api.addrs, &self.caller.principal);
-        Session::new(replies, Conn(self.api.broker.clone(), id))
+        Session::new(replies, HttpConn(self.api.broker.clone(), id))
     }
 
-    async fn submit(&self, conn: &mut Conn, id: i32, request: &Request<'_>) -> Result<(), NotAccepted> {
+    async fn submit(&self, conn: &mut HttpConn, id: i32, request: &Request<'_>) -> Result<(), NotAccepted> {
         let (call, mut timeout) = (Call { code: request.code(), ..Call::new(conn.1, id) }, None);
         while let Some(retry) = conn.0.submit(call, request)? {
             if let Either::Right(_) = select(retry, timeout.get_or_insert_with(|| sleep(BLOCKED_TIMEOUT))).await {

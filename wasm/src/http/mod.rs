@@ -26,7 +26,7 @@ use wasm_bindgen::prelude::*;
 use wasm_bindgen_futures::{JsFuture, spawn_local};
 
 use self::budget::{Budget, Share};
-use self::host::Host;
+use self::host::HttpHost;
 use crate::access::Access;
 use crate::single_node::BrokerDriver;
 
@@ -161,7 +161,7 @@ impl Call {
     }
 
     /// Every origin is allowed, because browsers attach no accepted credential by themselves. An open API's owner checks it.
-    async fn respond(&self, request: &Parts) -> Response<Body<Host>> {
+    async fn respond(&self, request: &Parts) -> Response<Body<HttpHost>> {
         let response = if request.method == Method::OPTIONS {
             cors::preflight(&request.headers).map(Body::Full)
         } else {
@@ -172,12 +172,12 @@ impl Call {
         cors::finish(response, origin, !is_browser && self.access().is_some() && self.is_private())
     }
 
-    async fn serve(&self, parts: &Parts) -> Result<Response<Body<Host>>, ApiError> {
+    async fn serve(&self, parts: &Parts) -> Result<Response<Body<HttpHost>>, ApiError> {
         let declared_len = parts.headers.get(header::CONTENT_LENGTH).and_then(|len| len.to_str().ok()?.parse().ok());
         let request = params::parse(parts, declared_len > Some(0))?;
         let caller = Caller::authenticate(self, self.api.addrs.peer.ip(), &parts.headers).await?;
         let share = self.share.take().map_or_else(|| self.api.budget.admit(None), Ok)?;
-        let host = Host { api: Rc::clone(&self.api), caller, share: Rc::new(share) };
+        let host = HttpHost { api: Rc::clone(&self.api), caller, share: Rc::new(share) };
         skylark_http::serve(&host, request, RequestBody { call: self, declared_len }).await
     }
 }

@@ -11,7 +11,7 @@ use js_sys::{Function, Math, Promise, Uint8Array};
 use skylark_core::ids::LogPos;
 use skylark_core::wire::body::losses::LossTable;
 use skylark_core::wire::body::{OffsetTable, TopicConfigTable};
-use skylark_store::archive::{ArchiveError, Eraser, Header, RangeScan, Reader, Section, Writer, scan_range};
+use skylark_store::archive::{ArchiveError, ArchiveHeader, Eraser, RangeScan, Reader, Section, Writer, scan_range};
 use skylark_store::chunks::{StoreHeader, append_checksum, strip_checksum};
 use skylark_store::kept::{KeptWrite, PartId, part};
 use skylark_store::light::LightWrite;
@@ -62,7 +62,7 @@ pub(crate) async fn export(store: &PersistentStore, push: &Function) -> Result<(
             tables.push((table, bytes));
         }
     }
-    let header = Header {
+    let header = ArchiveHeader {
         segment: store_header.segment,
         first,
         end: store_header.end,

@@ -5,7 +5,7 @@ use skylark_core::retention::{DiskSpace, DiskUsage};
 use skylark_store::{Store, StoreCompletion, StoreError, StoreRequestKind};
 
 use super::storage::Location;
-use super::{PersistentStore, State};
+use super::{PersistentStore, StoreState};
 use crate::events::Shortage;
 
 /// Maximum number of extra bytes that a preallocation reserves for the log, beyond the position that was requested.
@@ -25,7 +25,7 @@ const BYTES_OVER_QUOTA: u64 = 188 << 10;
 /// The default `maxMessageSize`.
 const LARGEST_MESSAGE_BYTES: u64 = 4 << 20;
 
-impl State {
+impl StoreState {
     /// Returns whether a send may not fit. A small quota never has all the space that the broker wants to preallocate.
     pub(super) fn is_nearly_full(&self) -> bool {
         self.quota_low && self.capacity_end < self.next_position().plus(LARGEST_MESSAGE_BYTES)
@@ -47,7 +47,7 @@ impl State {
 
 impl PersistentStore {
     /// Updates the quota state, and reports whether the store is full.
-    pub(super) fn update_quota_state(&self, change: impl FnOnce(&mut State)) {
+    pub(super) fn update_quota_state(&self, change: impl FnOnce(&mut StoreState)) {
         let mut state = self.0.state.borrow_mut();
         change(&mut state);
         // On SQLite, retention first tries to free space, and the broker reports the disk as full if that fails.
@@ -66,7 +66,7 @@ impl PersistentStore {
     }
 
     /// Returns the position up to which the log may grow if the store is full now.
-    pub(super) fn end_when_full(&self, state: &State) -> LogPos {
+    pub(super) fn end_when_full(&self, state: &StoreState) -> LogPos {
         state.next_position().plus(if self.has_quota_retention() { BYTES_OVER_QUOTA } else { BYTES_WHEN_FULL })
     }
 

@@ -69,13 +69,13 @@ struct Inner {
     /// Whether the broker flushes every log write. A strict write then saves the flush a transaction of its own.
     flushes_writes: bool,
     is_replicated: bool,
-    state: RefCell<State>,
+    state: RefCell<StoreState>,
     listener: Listener,
 }
 
 type CompletionFn = Rc<dyn Fn(Vec<StoreCompletion>)>;
 
-struct State {
+struct StoreState {
     conn: Option<Rc<Connection>>,
     header: StoreHeader,
     /// The header written by the last completed transaction.
@@ -120,7 +120,7 @@ impl PersistentStore {
         chunks: Chunks,
         listener: Listener,
     ) -> Self {
-        let state = State {
+        let state = StoreState {
             conn: Some(Rc::new(conn)),
             header,
             committed: header,

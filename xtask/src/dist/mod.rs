@@ -23,9 +23,9 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 #[command(after_help = "Example: cargo xtask dist\n\n\
     Runs on Debian or Ubuntu. The command first checks for its cross-compilation tools, and prints how to install \
     those that are missing.")]
-pub(crate) struct Args {}
+pub(crate) struct DistArgs {}
 
-pub(crate) fn run(project: &Project, _args: &Args) -> Result<()> {
+pub(crate) fn run(project: &Project, _args: &DistArgs) -> Result<()> {
     cross::check_tools()?;
     let (output, work) = (project.web_target().join("dist"), project.web_target().join("dist.new"));
     remove_dir(&output)?;

@@ -29,7 +29,7 @@ use suites::{Run, SUITES, Schedule, Suite};
 #[command(
     after_help = "Examples:\n  cargo xtask test\n  cargo xtask test --changed\n  cargo xtask test --all\n  cargo xtask test --release\n  cargo xtask test fmt clippy unit\n  cargo xtask test server --only full_disk --repeat 50"
 )]
-pub(crate) struct Args {
+pub(crate) struct TestArgs {
     /// Suites to run in full. `--release --list` describes them.
     suites: Vec<String>,
     /// Also run the lints, the official clients and the tests that need root. As root on Debian, install their tools.
@@ -100,7 +100,7 @@ pub(crate) fn set_up(project: &Project) -> Result<()> {
     tools::ensure(project, &tools)
 }
 
-pub(crate) fn run(project: &Project, args: &Args) -> Result<()> {
+pub(crate) fn run(project: &Project, args: &TestArgs) -> Result<()> {
     let start = Instant::now();
     let (tier, selected) = select(project, args)?;
     if args.list || tier == Tier::Changed {
@@ -210,7 +210,7 @@ fn warn_of_full_disk() {
     }
 }
 
-fn select(project: &Project, args: &Args) -> Result<(Tier, Vec<Selected>)> {
+fn select(project: &Project, args: &TestArgs) -> Result<(Tier, Vec<Selected>)> {
     if let Some(base) = &args.changed {
         if let Some(name) = args.suites.first() {
             bail!("--changed selects the suites itself; if `{name}` is a revision, write --changed={name}");
@@ -222,9 +222,9 @@ fn select(project: &Project, args: &Args) -> Result<(Tier, Vec<Selected>)> {
         bail!("unknown suite `{unknown}`; the suites are {}", names.join(", "));
     }
     let tier = match args {
-        Args { release: true, .. } => Tier::Release,
-        Args { all: true, .. } => Tier::All,
-        Args { remaining: true, .. } => Tier::Remaining,
+        TestArgs { release: true, .. } => Tier::Release,
+        TestArgs { all: true, .. } => Tier::All,
+        TestArgs { remaining: true, .. } => Tier::Remaining,
         _ if args.suites.is_empty() => Tier::Basic,
         _ => Tier::Named,
     };

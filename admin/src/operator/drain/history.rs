@@ -17,7 +17,7 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Admin, QueueRef, Request};
 use skylark_core::wire::types::TopicConfig;
 
-use super::survey::{Master, Survey};
+use super::survey::{DrainSurvey, Master};
 use super::{Drain, DrainHost};
 use crate::operator::retention::has_history;
 use crate::operator::{Broker, Cluster, Result, parse_records};
@@ -34,7 +34,7 @@ struct QueueCopy {
     target_end: u64,
 }
 
-impl Survey {
+impl DrainSurvey {
     /// Returns the broker that gets a topic's history. That is the one with a part of it, if there is one.
     pub(super) fn history_target(&self, topic: &str) -> Result<&Master> {
         let source = &self.source.broker.name;
@@ -52,7 +52,7 @@ impl Survey {
 }
 
 impl<H: DrainHost> Drain<'_, H> {
-    pub(super) async fn move_histories(&self, survey: &Survey) -> Result<()> {
+    pub(super) async fn move_histories(&self, survey: &DrainSurvey) -> Result<()> {
         let source = &survey.source.broker;
         for config in survey.topics().filter(|config| has_history(config)) {
             let topic = &*config.name;

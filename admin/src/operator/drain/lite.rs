@@ -8,7 +8,7 @@ use skylark_core::wire::body::drain::{DrainAction, DrainStep, ObligationKind, Re
 use skylark_core::wire::types::TopicConfig;
 
 use super::messages::{advance, split_records};
-use super::survey::{Survey, is_writable};
+use super::survey::{DrainSurvey, is_writable};
 use super::{Drain, DrainHost, SHORT_POLL_MS};
 use crate::CommandError;
 use crate::operator::topic::is_lite;
@@ -20,7 +20,7 @@ const ACK_WAIT_MS: i64 = 1000;
 const ORDERED_WAIT_MS: i64 = 15_000;
 
 impl<H: DrainHost> Drain<'_, H> {
-    pub(super) async fn move_lite_topics(&self, survey: &Survey) -> Result<()> {
+    pub(super) async fn move_lite_topics(&self, survey: &DrainSurvey) -> Result<()> {
         let source = &survey.source.broker;
         for parent in survey.lite_parents() {
             let (topic, target) = (&*parent.name, survey.target(&parent.name)?);
@@ -110,7 +110,7 @@ impl<H: DrainHost> Drain<'_, H> {
     }
 
     /// Completes an interrupted move if the target has become the home, and otherwise resumes the sends.
-    pub(super) async fn end_lite_pause(&self, survey: &Survey) -> Result<()> {
+    pub(super) async fn end_lite_pause(&self, survey: &DrainSurvey) -> Result<()> {
         let (source, parent) = (&survey.source.broker, &survey.source.status.paused);
         if parent.is_empty() {
             return Ok(());

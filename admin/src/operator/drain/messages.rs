@@ -13,7 +13,7 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::{DRAIN_TOPIC, RETRY_PREFIX};
 use skylark_core::wire::request::{Admin, Body, Request};
 
-use super::survey::Survey;
+use super::survey::DrainSurvey;
 use super::{Drain, DrainHost, SHORT_POLL_MS};
 use crate::operator::retention::has_history;
 use crate::operator::topic::lite_since;
@@ -26,7 +26,7 @@ const MAX_IDLE_EXPORTS: u32 = 20;
 type Recalls = OrdSet<(String, Option<i64>)>;
 
 impl<H: DrainHost> Drain<'_, H> {
-    pub(super) async fn move_deferred(&self, survey: &Survey) -> Result<()> {
+    pub(super) async fn move_deferred(&self, survey: &DrainSurvey) -> Result<()> {
         let (source, mut recalls, mut idle) = (&survey.source.broker, None, 0);
         while idle < MAX_IDLE_EXPORTS {
             let mut left = self.cluster.local_obligations(source).await?;
@@ -44,7 +44,7 @@ impl<H: DrainHost> Drain<'_, H> {
     }
 
     /// Moves the messages in the source's drain topic. Returns whether there were any.
-    pub(super) async fn forward_exported(&self, survey: &Survey, recalls: &mut Option<Recalls>) -> Result<bool> {
+    pub(super) async fn forward_exported(&self, survey: &DrainSurvey, recalls: &mut Option<Recalls>) -> Result<bool> {
         let (source, mut has_moved) = (&survey.source, false);
         while let page = self.read(&source.broker, DRAIN_TOPIC, &unread()).await?
             && !page.is_empty()
@@ -91,7 +91,7 @@ impl<H: DrainHost> Drain<'_, H> {
     }
 
     /// Moves the pending dead letters to a broker of their topic, and marks them as resent on the source.
-    pub(super) async fn move_dead_letters(&self, survey: &Survey) -> Result<()> {
+    pub(super) async fn move_dead_letters(&self, survey: &DrainSurvey) -> Result<()> {
         let source = &survey.source.broker;
         for queue in &self.cluster.pending_dead_letters(source).await? {
             self.host.report(&format!("Moving the dead letters of group {}", queue.group));
@@ -116,7 +116,7 @@ impl<H: DrainHost> Drain<'_, H> {
     }
 
     /// Skips the unread messages that have moved with their lite topics, and moves the others if that is allowed.
-    pub(super) async fn move_unread(&self, survey: &Survey) -> Result<()> {
+    pub(super) async fn move_unread(&self, survey: &DrainSurvey) -> Result<()> {
         let source = &survey.source.broker;
         for Obligation { kind, topic, .. } in self.cluster.local_obligations(source).await? {
             let has_moved_lite = survey.source.topics.get(&topic).and_then(lite_since) == Some(LITE_MOVED);
@@ -154,7 +154,7 @@ impl<H: DrainHost> Drain<'_, H> {
         }
     }
 
-    async fn import_all(&self, survey: &Survey, moves: Vec<(&Broker, &[u8])>) -> Result<()> {
+    async fn import_all(&self, survey: &DrainSurvey, moves: Vec<(&Broker, &[u8])>) -> Result<()> {
         let mut batches = OrdMap::new();
         for (target, bytes) in moves {
             batches.entry(&target.name).or_insert((target, Vec::new())).1.extend(bytes);

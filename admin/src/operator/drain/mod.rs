@@ -20,7 +20,7 @@ use skylark_core::wire::body::transfer::is_transfer_attribute;
 use skylark_core::wire::request::{Admin, Body, Request};
 use skylark_core::wire::types::TopicConfig;
 
-use self::survey::{Survey, is_writable};
+use self::survey::{DrainSurvey, is_writable};
 use super::retention::has_history;
 use super::topic::{is_lite, lite_since};
 use super::{Broker, Cluster, KeyMove, Result, TopicChange, TopicHistory, is_system_group};
@@ -206,7 +206,7 @@ impl<H: DrainHost> Drain<'_, H> {
     }
 
     /// Gives the other brokers the groups and topics that they lack. A new topic is read-only at first.
-    async fn copy_settings(&self, survey: &Survey) -> Result<()> {
+    async fn copy_settings(&self, survey: &DrainSurvey) -> Result<()> {
         let mut groups = self.cluster.group_configs(&survey.source.broker).await?;
         groups.retain(|group| !is_system_group(&group.name));
         for target in survey.targets() {
@@ -219,7 +219,7 @@ impl<H: DrainHost> Drain<'_, H> {
     }
 
     /// Gives the retention of each dead-letter topic to the brokers that have none for it.
-    async fn copy_dead_letter_retentions(&self, survey: &Survey) -> Result<()> {
+    async fn copy_dead_letter_retentions(&self, survey: &DrainSurvey) -> Result<()> {
         for topic in &survey.source.dead_letter_topics {
             for target in survey.targets() {
                 if target.dead_letter_topics.iter().all(|other| other.name != topic.name) {
@@ -245,7 +245,7 @@ impl<H: DrainHost> Drain<'_, H> {
 
     /// Gives the source's groups an offset on the other brokers of their topics. Without one, a group that is offline
     /// could later start at the end of those queues.
-    async fn copy_start_offsets(&self, survey: &Survey) -> Result<()> {
+    async fn copy_start_offsets(&self, survey: &DrainSurvey) -> Result<()> {
         let readers = self.cluster.readers(&survey.source.broker).await?;
         for target in survey.targets() {
             let (known, mut offsets): (OrdSet<_>, _) = (self.cluster.readers(&target.broker).await?, Vec::new());
@@ -263,7 +263,7 @@ impl<H: DrainHost> Drain<'_, H> {
     }
 
     /// Makes topics read-only on the source, and writable on another broker, unless their lite topics have yet to move.
-    async fn move_writes(&self, survey: &Survey) -> Result<()> {
+    async fn move_writes(&self, survey: &DrainSurvey) -> Result<()> {
         let (mut changes, homes): (_, OrdSet<_>) = (Vec::new(), survey.lite_parents().map(|it| &it.name).collect());
         for topic in survey.topics().filter(|topic| is_writable(topic) || survey.has_paused_keys(&topic.name)) {
             let target = survey.target(&topic.name)?;

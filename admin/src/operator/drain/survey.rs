@@ -35,7 +35,7 @@ pub(super) struct Master {
     pub dead_letter_topics: Vec<TopicConfig>,
 }
 
-pub(super) struct Survey {
+pub(super) struct DrainSurvey {
     pub source: Master,
     pub others: Vec<Master>,
 }
@@ -51,7 +51,7 @@ impl Master {
     }
 }
 
-impl Survey {
+impl DrainSurvey {
     pub fn topics(&self) -> impl Iterator<Item = &TopicConfig> {
         self.source.topics.values()
     }
@@ -104,7 +104,7 @@ impl Survey {
 }
 
 impl<H: DrainHost> Drain<'_, H> {
-    pub(super) async fn survey(&self) -> Result<Survey> {
+    pub(super) async fn survey(&self) -> Result<DrainSurvey> {
         let (cluster, name, mut others) = (self.cluster, self.broker, Vec::new());
         let fail = |reason: &str| CommandError::Failed(format!("cannot drain {name}: {reason}"));
         cluster.check_no_failure()?;
@@ -127,7 +127,7 @@ impl<H: DrainHost> Drain<'_, H> {
         }
         let index = others.iter().position(|master| master.broker == *source);
         let index = index.ok_or_else(|| fail("it does not support draining; upgrade all its replicas"))?;
-        Ok(Survey { source: others.remove(index), others })
+        Ok(DrainSurvey { source: others.remove(index), others })
     }
 }
 

@@ -37,8 +37,8 @@ const MAX_RESULTS: i32 = 32;
 const MAX_MISSING: u64 = 64;
 
 #[derive(Debug)]
-pub struct Search {
-    awaits: Awaits,
+pub struct KeySearch {
+    awaits: KeyAwaits,
     /// The offset up to which the destination once acknowledged all messages.
     hint: u64,
     /// The source's end when the search began. Later records were not examined, and may reuse offsets below `hint`.
@@ -62,7 +62,7 @@ pub struct Search {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Awaits {
+enum KeyAwaits {
     Commit,
     SourceStart,
     SourceEnd,
@@ -76,9 +76,9 @@ enum Awaits {
     DestinationStart,
 }
 
-impl Search {
+impl KeySearch {
     pub const fn deadline(&self) -> Option<Instant> {
-        if let Awaits::Index(at) = self.awaits { Some(at) } else { None }
+        if let KeyAwaits::Index(at) = self.awaits { Some(at) } else { None }
     }
 }
 
@@ -87,7 +87,7 @@ impl Lane {
         let is_by_origin = self.has_lanes == Some(true);
         // Unlike the committed offset, the last position may be ahead of a source that has lost its tail.
         let hint = self.progress.last.filter(|_| !is_by_origin).map(|position| position.offset + 1);
-        let awaits = if hint.is_some() { Awaits::SourceStart } else { Awaits::Commit };
+        let awaits = if hint.is_some() { KeyAwaits::SourceStart } else { KeyAwaits::Commit };
         let hint = hint.unwrap_or(0);
         let mut masters = if is_by_origin { self.destination_masters(cx) } else { Vec::new() };
         // A restarted NameServer lists no brokers, although the lane has reached its target.
@@ -95,7 +95,7 @@ impl Lane {
             let target = self.placement.choice.target.as_ref().map(|target| target.broker.clone());
             masters.extend(target.zip(self.destination.clone()));
         }
-        let search = Search {
+        let search = KeySearch {
             awaits,
             hint,
             end: 0,
@@ -113,29 +113,30 @@ impl Lane {
     }
 
     /// Sends the request whose response the search needs next.
-    fn request(&mut self, cx: &mut Context, mut search: Search, awaits: Awaits) {
+    fn request(&mut self, cx: &mut Context, mut search: KeySearch, awaits: KeyAwaits) {
         let (source, group) = (self.source_queue(), cx.group.clone());
         let queue_id = self.placement.choice.target.as_ref().map_or(0, |target| target.queue_id);
         let destination = QueueRef { topic: &self.names.mapping.destination.topic, queue_id };
         self.awaited = match awaits {
-            Awaits::Commit => {
+            KeyAwaits::Commit => {
                 self.send_to_source(cx, &Request::QueryOffset { group: &group, queue: source, zero_if_none: false })
             }
-            Awaits::SourceStart => self.send_to_source(cx, &Request::MinOffset(source)),
-            Awaits::SourceEnd => self.send_to_source(cx, &Request::MaxOffset(source)),
-            Awaits::Records(offset) => self.peek(cx, offset, if offset == search.probe { 1 } else { 256 }),
-            Awaits::LastRecord(position) => self.peek(cx, position.offset, 1),
-            Awaits::DestinationEnd => self.send_to_destination(cx, &Request::MaxOffset(destination)),
-            Awaits::DestinationStart => self.send_to_destination(cx, &Request::MinOffset(destination)),
-            Awaits::Index(_) | Awaits::Copy(_) => self.awaited,
+            KeyAwaits::SourceStart => self.send_to_source(cx, &Request::MinOffset(source)),
+            KeyAwaits::SourceEnd => self.send_to_source(cx, &Request::MaxOffset(source)),
+            KeyAwaits::Records(offset) => self.peek(cx, offset, if offset == search.probe { 1 } else { 256 }),
+            KeyAwaits::LastRecord(position) => self.peek(cx, position.offset, 1),
+            KeyAwaits::DestinationEnd => self.send_to_destination(cx, &Request::MaxOffset(destination)),
+            KeyAwaits::DestinationStart => self.send_to_destination(cx, &Request::MinOffset(destination)),
+            KeyAwaits::Index(_) | KeyAwaits::Copy(_) => self.awaited,
         };
         search.awaits = awaits;
         self.phase = Phase::SearchingByKey(search);
     }
 
-    pub(super) fn repeat_key_search_request(&mut self, cx: &mut Context, search: Search) {
+    pub(super) fn repeat_key_search_request(&mut self, cx: &mut Context, search: KeySearch) {
         // A query needs the key of the probed record.
-        let awaits = if let Awaits::Copy(at) = search.awaits { Awaits::Records(at.offset) } else { search.awaits };
+        let awaits =
+            if let KeyAwaits::Copy(at) = search.awaits { KeyAwaits::Records(at.offset) } else { search.awaits };
         self.request(cx, search, awaits);
     }
 
@@ -144,7 +145,7 @@ impl Lane {
             Phase::SearchingByKey(mut search) if search.deadline().is_some_and(|at| at <= cx.now.mono) => {
                 search.probe = search.hint.max(self.progress.start);
                 if search.probe < search.high {
-                    let first = Awaits::Records(search.probe);
+                    let first = KeyAwaits::Records(search.probe);
                     self.request(cx, search, first);
                 } else {
                     self.continue_key_search(cx, search);
@@ -157,7 +158,7 @@ impl Lane {
     pub(super) fn on_key_search_response(
         &mut self,
         cx: &mut Context,
-        mut search: Search,
+        mut search: KeySearch,
         response: &Response<'_>,
     ) -> Result<(), Fault> {
         let offset = response.offset().ok().filter(|_| response.is_success()).map(|offset| offset.max(0) as u64);
@@ -167,39 +168,41 @@ impl Lane {
             cx.events.push_back(BridgeEvent::SearchInconclusive { queue: self.queue.clone() });
         }
         let next = match search.awaits {
-            Awaits::Commit if offset.is_some() || is_absent || response.code == Code::SUBSCRIPTION_GROUP_NOT_EXIST => {
+            KeyAwaits::Commit
+                if offset.is_some() || is_absent || response.code == Code::SUBSCRIPTION_GROUP_NOT_EXIST =>
+            {
                 search.hint = offset.unwrap_or(0);
-                Awaits::SourceStart
+                KeyAwaits::SourceStart
             }
-            Awaits::Commit => return Err(self.commit_refused(cx, response)),
-            Awaits::SourceStart => {
+            KeyAwaits::Commit => return Err(self.commit_refused(cx, response)),
+            KeyAwaits::SourceStart => {
                 self.progress.start = offset.ok_or_else(|| self.source_refused(response))?;
-                Awaits::SourceEnd
+                KeyAwaits::SourceEnd
             }
-            Awaits::SourceEnd => {
+            KeyAwaits::SourceEnd => {
                 search.high = offset.ok_or_else(|| self.source_refused(response))?;
                 (search.end, self.progress.end) = (search.high, search.high);
                 if search.hint > search.high {
                     self.progress.forget_losses();
                 }
                 let has_delay = self.progress.start < search.high && self.has_lanes != Some(true);
-                Awaits::Index(cx.now.mono.plus_ms(if has_delay { INDEX_DELAY_MS } else { 0 }))
+                KeyAwaits::Index(cx.now.mono.plus_ms(if has_delay { INDEX_DELAY_MS } else { 0 }))
             }
-            Awaits::Records(from) => return self.on_probe_records(cx, search, from, response),
-            Awaits::Copy(at) if is_absent && search.turn + 1 < search.masters.len() => {
+            KeyAwaits::Records(from) => return self.on_probe_records(cx, search, from, response),
+            KeyAwaits::Copy(at) if is_absent && search.turn + 1 < search.masters.len() => {
                 search.turn += 1;
-                Awaits::Records(at.offset)
+                KeyAwaits::Records(at.offset)
             }
-            Awaits::Copy(at)
+            KeyAwaits::Copy(at)
                 if is_absent
                     && self.has_replaced_logs(cx)
                     && at.offset + 1 < search.high.min(search.probe + MAX_MISSING) =>
             {
                 (search.turn, search.first_missing) =
                     (0, Some(search.first_missing.unwrap_or(u64::MAX).min(at.offset)));
-                Awaits::Records(at.offset + 1)
+                KeyAwaits::Records(at.offset + 1)
             }
-            Awaits::Copy(position) if response.is_success() || is_absent => {
+            KeyAwaits::Copy(position) if response.is_success() || is_absent => {
                 let master = search.masters.get(core::mem::take(&mut search.turn)).filter(|_| !is_absent);
                 self.placement.heir = master.map(|(name, _)| name.clone()).or(self.placement.heir.take());
                 if let Some(((broker, _), queue_id)) = master.zip(offset) {
@@ -217,10 +220,12 @@ impl Lane {
                 self.continue_key_search(cx, search);
                 return Ok(());
             }
-            Awaits::LastRecord(position) if self.compare(position, response)? == Found::Same => Awaits::DestinationEnd,
-            Awaits::DestinationEnd if offset.is_some_and(|end| end > 0) => Awaits::DestinationStart,
+            KeyAwaits::LastRecord(position) if self.compare(position, response)? == Found::Same => {
+                KeyAwaits::DestinationEnd
+            }
+            KeyAwaits::DestinationEnd if offset.is_some_and(|end| end > 0) => KeyAwaits::DestinationStart,
             // If no message has ever expired from the destination queue, the copies were lost.
-            Awaits::DestinationStart if offset.is_some() => {
+            KeyAwaits::DestinationStart if offset.is_some() => {
                 let is_lost = offset == Some(0) && search.has_index && self.placement.is_saved;
                 if !is_lost && core::mem::replace(&mut self.progress.assumed_offset, search.hint) != search.hint {
                     cx.events.push_back(BridgeEvent::CopiesNotFound { queue: self.queue.clone(), offset: search.hint });
@@ -228,9 +233,9 @@ impl Lane {
                 self.resume(cx, if is_lost { 0 } else { search.hint }, 0);
                 return Ok(());
             }
-            Awaits::Copy(_) | Awaits::DestinationStart => return Err(self.query_refused(response)),
-            Awaits::DestinationEnd if offset.is_none() && !is_absent => return Err(self.query_refused(response)),
-            Awaits::LastRecord(_) | Awaits::DestinationEnd | Awaits::Index(_) => {
+            KeyAwaits::Copy(_) | KeyAwaits::DestinationStart => return Err(self.query_refused(response)),
+            KeyAwaits::DestinationEnd if offset.is_none() && !is_absent => return Err(self.query_refused(response)),
+            KeyAwaits::LastRecord(_) | KeyAwaits::DestinationEnd | KeyAwaits::Index(_) => {
                 self.progress.forget_losses();
                 self.resume(cx, 0, 0);
                 return Ok(());
@@ -244,7 +249,7 @@ impl Lane {
     fn on_probe_records(
         &mut self,
         cx: &mut Context,
-        mut search: Search,
+        mut search: KeySearch,
         from: u64,
         response: &Response<'_>,
     ) -> Result<(), Fault> {
@@ -266,7 +271,7 @@ impl Lane {
             let unproven = search.low.unwrap_or(0).max(search.hint).max(self.progress.start);
             if is_forwarded && !search.masters.is_empty() && unproven < search.probe {
                 (search.probe, search.stride) = (unproven, 1);
-                self.request(cx, search, Awaits::Records(unproven));
+                self.request(cx, search, KeyAwaits::Records(unproven));
                 return Ok(());
             }
             let missing = search.first_missing.filter(|it| (search.probe..source.offset).contains(it));
@@ -293,13 +298,13 @@ impl Lane {
             } else {
                 self.send_to_destination(cx, &Request::QueryMessage(query))
             };
-            self.request(cx, search, Awaits::Copy(position));
+            self.request(cx, search, KeyAwaits::Copy(position));
             return Ok(());
         }
         if pulled.next <= from {
             return Err(self.source_refused(response));
         } else if pulled.next < search.high {
-            self.request(cx, search, Awaits::Records(pulled.next));
+            self.request(cx, search, KeyAwaits::Records(pulled.next));
         } else {
             search.high = search.probe;
             self.continue_key_search(cx, search);
@@ -307,7 +312,7 @@ impl Lane {
         Ok(())
     }
 
-    fn continue_key_search(&mut self, cx: &mut Context, mut search: Search) {
+    fn continue_key_search(&mut self, cx: &mut Context, mut search: KeySearch) {
         // A replaced log may have lost its tail before it was migrated, which only an earlier copy can show. Without one,
         // the messages that it confirmed have expired or were retired with it.
         let floor = self.placement.choice.floor.map_or(0, |floor| floor.position.offset + 1);
@@ -332,12 +337,12 @@ impl Lane {
             None if resume_at == search.hint => return self.resume(cx, resume_at, 0),
             // Acknowledged messages have no copy. The copies have expired, or one of the two sides has lost its data.
             None => {
-                let next = self.progress.last.map_or(Awaits::DestinationEnd, Awaits::LastRecord);
+                let next = self.progress.last.map_or(KeyAwaits::DestinationEnd, KeyAwaits::LastRecord);
                 return self.request(cx, search, next);
             }
         };
         search.stride = search.stride.saturating_mul(4);
-        let records = Awaits::Records(search.probe);
+        let records = KeyAwaits::Records(search.probe);
         self.request(cx, search, records);
     }
 

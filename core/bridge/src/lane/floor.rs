@@ -41,7 +41,7 @@ pub struct Resume {
 
 /// A request to the source.
 #[derive(Clone, Copy, Debug)]
-pub enum Step {
+pub enum FloorStep {
     /// Gets the offset of the start position.
     Start,
     /// Reads the record at this offset, which becomes the floor.
@@ -56,7 +56,7 @@ impl Lane {
     pub(super) fn resume(&mut self, cx: &mut Context, offset: u64, run: u64) {
         let at = Resume { offset, run };
         match self.placement.choice.floor.filter(|floor| offset <= floor.position.offset) {
-            Some(floor) => self.take_floor_step(cx, Step::Compare(floor, at)),
+            Some(floor) => self.take_floor_step(cx, FloorStep::Compare(floor, at)),
             None => self.resume_above_floor(cx, at),
         }
     }
@@ -67,19 +67,19 @@ impl Lane {
 
     pub(super) fn set_floor_below(&mut self, cx: &mut Context, offset: u64) {
         match offset.checked_sub(1) {
-            Some(last) => self.take_floor_step(cx, Step::Set(last)),
+            Some(last) => self.take_floor_step(cx, FloorStep::Set(last)),
             None => self.set_floor(cx, None),
         }
     }
 
-    pub(super) fn take_floor_step(&mut self, cx: &mut Context, step: Step) {
+    pub(super) fn take_floor_step(&mut self, cx: &mut Context, step: FloorStep) {
         let queue = self.source_queue();
         let search = |timestamp| Request::SearchOffset { queue, timestamp, boundary: Boundary::Lower, lite: None };
         self.awaited = match (step, self.names.mapping.start) {
-            (Step::Set(offset), _) => self.peek(cx, offset, 1),
-            (Step::Compare(floor, _), _) => self.peek(cx, floor.position.offset, 1),
-            (Step::Seek(time, _), _) => self.send_to_source(cx, &search(time + 1)),
-            (Step::Start, Start::Before(ms)) => self.send_to_source(cx, &search(cx.started_at + -ms)),
+            (FloorStep::Set(offset), _) => self.peek(cx, offset, 1),
+            (FloorStep::Compare(floor, _), _) => self.peek(cx, floor.position.offset, 1),
+            (FloorStep::Seek(time, _), _) => self.send_to_source(cx, &search(time + 1)),
+            (FloorStep::Start, Start::Before(ms)) => self.send_to_source(cx, &search(cx.started_at + -ms)),
             // The broker that runs the bridge shares its clock, and is already accepting messages.
             _ if self.queue.side == Side::Local && !cx.config.standalone => {
                 self.send_to_source(cx, &search(cx.started_at))
@@ -92,30 +92,30 @@ impl Lane {
     pub(super) fn on_floor_response(
         &mut self,
         cx: &mut Context,
-        step: Step,
+        step: FloorStep,
         response: &Response<'_>,
     ) -> Result<(), Fault> {
         let offset = response.offset().ok().filter(|_| response.is_success()).map(|offset| offset.max(0) as u64);
         let run = self.writer.lane_end;
         match (step, offset) {
-            (Step::Start | Step::Seek(..), None) => return Err(self.source_refused(response)),
-            (Step::Start, Some(offset)) => self.set_floor_below(cx, offset),
-            (Step::Seek(_, at), Some(offset)) => self.relocate(cx, Resume { offset: offset.max(at.offset), ..at }),
-            (Step::Set(offset), _) => {
+            (FloorStep::Start | FloorStep::Seek(..), None) => return Err(self.source_refused(response)),
+            (FloorStep::Start, Some(offset)) => self.set_floor_below(cx, offset),
+            (FloorStep::Seek(_, at), Some(offset)) => self.relocate(cx, Resume { offset: offset.max(at.offset), ..at }),
+            (FloorStep::Set(offset), _) => {
                 // The comparison fails for a source that cannot be read. A deleted record needs no floor.
                 self.compare(Position { run, offset, fingerprint: 0 }, response)?;
                 let last =
                     SourceRecord::first(response.body, self.names.light_queue()).filter(|it| it.offset == offset);
                 self.set_floor(cx, last.map(|it| Floor { position: it.position(0), stored_at: it.record.stored_at }));
             }
-            (Step::Compare(Floor { position, stored_at }, at), _) => {
+            (FloorStep::Compare(Floor { position, stored_at }, at), _) => {
                 if self.compare(position, response)? == Found::Same {
                     if position.offset >= self.progress.start {
                         self.writer.pass_over(Position { run, ..position }, stored_at, 0, cx.now.mono);
                     }
                     self.resume_above_floor(cx, Resume { offset: position.offset + 1, run });
                 } else if self.queue.side == Side::Remote && at.offset == 0 {
-                    self.take_floor_step(cx, Step::Seek(stored_at, at));
+                    self.take_floor_step(cx, FloorStep::Seek(stored_at, at));
                 } else {
                     self.resume_above_floor(cx, at);
                 }

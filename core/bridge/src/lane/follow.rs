@@ -13,7 +13,7 @@ use skylark_core::wire::body::{QueueData, TopicRoute};
 use super::Lane;
 use super::choice::Target;
 use super::floor::Handover;
-use super::place::{Blocked, Step, away, is_writable, masters, queues_on, route};
+use super::place::{Blocked, PlacementStep, away, is_writable, masters, queues_on, route};
 use crate::config::Side;
 use crate::context::Context;
 use crate::position::mix_text;
@@ -41,7 +41,7 @@ impl Lane {
             if route(cx, Side::Remote, &self.names.mapping.destination.topic)?.brokers.is_empty() {
                 self.require_current_route(cx);
             }
-            self.take_step(cx, Step::locate(brokers));
+            self.take_step(cx, PlacementStep::locate(brokers));
             return Ok(true);
         }
         let routes = &cx.cluster(Side::Remote).routes;

@@ -89,15 +89,15 @@ pub struct Lane {
 enum Phase {
     /// Waits until this time, and then for the routes.
     Waiting(Instant),
-    Placing(place::Step),
+    Placing(place::PlacementStep),
     /// Waits for the destination's state of the lane.
     Opening,
     Searching(resume::Search),
-    SearchingByKey(by_key::Search),
-    Flooring(floor::Step),
+    SearchingByKey(by_key::KeySearch),
+    Flooring(floor::FloorStep),
     /// Waits until the mapping has loaded its received messages.
     Loading(floor::Resume),
-    Relocating(relocate::Search),
+    Relocating(relocate::RelocationSearch),
     /// The source ends before the lane's last entry. Waits for the next message, to learn whether it is a new one.
     Watching,
     Copying,

@@ -72,7 +72,7 @@ pub struct Placement {
 
 /// A request to the first of some brokers. The others follow.
 #[derive(Debug)]
-pub struct Step {
+pub struct PlacementStep {
     action: Action,
     brokers: Vec<(String, Arc<str>)>,
 }
@@ -102,7 +102,7 @@ pub enum Blocked {
     Fault(Fault),
 }
 
-impl Step {
+impl PlacementStep {
     pub const fn locate(brokers: Vec<(String, Arc<str>)>) -> Self {
         Self { action: Action::Locate, brokers }
     }
@@ -156,14 +156,14 @@ impl Lane {
         if self.placement.name.is_empty() || self.placement.is_dirty {
             let action = if self.placement.is_dirty { Action::PrepareSave } else { Action::Recall };
             let brokers = self.choice_brokers(cx)?;
-            self.take_step(cx, Step { action, brokers });
+            self.take_step(cx, PlacementStep { action, brokers });
             return Ok(());
         }
         if [names.sources_key, names.start_key].into_iter().flatten().any(|key| cx.saved.exists(key).is_none()) {
             return Err(Blocked::Pending(self.store_id(cx).err().flatten().cloned()));
         }
         if self.placement.needs_start && names.start_key.and_then(|key| cx.saved.exists(key)) == Some(false) {
-            self.take_floor_step(cx, floor::Step::Start);
+            self.take_floor_step(cx, floor::FloorStep::Start);
             return Ok(());
         }
         // A backup that is taken before the first connection must have the origin too.
@@ -311,7 +311,7 @@ impl Lane {
         let mut brokers = masters(&existing);
         brokers.retain(|(name, _)| *name != target.broker);
         self.placement.candidate = Some(target);
-        self.take_step(cx, Step { action: Action::Survey, brokers });
+        self.take_step(cx, PlacementStep { action: Action::Survey, brokers });
         Ok(())
     }
 
@@ -324,7 +324,7 @@ impl Lane {
             return false;
         };
         let action = Action::FindQueue(end.saturating_sub(MAX_READ.into()));
-        self.take_step(cx, Step { action, brokers: Vec::from([broker]) });
+        self.take_step(cx, PlacementStep { action, brokers: Vec::from([broker]) });
         true
     }
 
@@ -335,12 +335,12 @@ impl Lane {
             return false;
         };
         let broker = self.placement.choice.target.as_ref().map(|it| it.broker.clone()).unwrap_or_default();
-        self.take_step(cx, Step { action: Action::FindStart, brokers: Vec::from([(broker, address)]) });
+        self.take_step(cx, PlacementStep { action: Action::FindStart, brokers: Vec::from([(broker, address)]) });
         true
     }
 
     /// Sends the step's request to its first broker, or finishes the step if no broker is left.
-    pub(super) fn take_step(&mut self, cx: &mut Context, step: Step) {
+    pub(super) fn take_step(&mut self, cx: &mut Context, step: PlacementStep) {
         let Some((broker, address)) = step.brokers.first() else {
             match step.action {
                 Action::Recall => {
@@ -391,7 +391,7 @@ impl Lane {
     pub(super) fn on_placement_response(
         &mut self,
         cx: &mut Context,
-        mut step: Step,
+        mut step: PlacementStep,
         response: &Response<'_>,
     ) -> Result<(), Fault> {
         let broker = step.brokers.first().map(|(name, _)| name.clone()).unwrap_or_default();

@@ -19,7 +19,7 @@ use crate::position::Position;
 use crate::record::SourceRecord;
 
 #[derive(Debug)]
-pub struct Search {
+pub struct RelocationSearch {
     at: Resume,
     /// The anchors with this queue ID, each with its source broker.
     anchors: Vec<(String, Position)>,
@@ -51,13 +51,13 @@ impl Lane {
             self.phase = Phase::Loading(at);
         } else if anchors.iter().any(|(broker, _)| has_new_run || cx.sources[self.names.index].is_gone(broker)) {
             let offset = if has_new_run { 0 } else { at.offset };
-            self.probe(cx, Search { at, anchors, offset, writer: None, probes: Vec::new() });
+            self.probe(cx, RelocationSearch { at, anchors, offset, writer: None, probes: Vec::new() });
         } else {
             self.start_copying(at.offset, at.run);
         }
     }
 
-    pub(super) fn probe(&mut self, cx: &mut Context, search: Search) {
+    pub(super) fn probe(&mut self, cx: &mut Context, search: RelocationSearch) {
         let count = if search.writer.is_some() && search.probes.is_empty() { 256 } else { 1 };
         (self.awaited, self.phase) = (self.peek(cx, search.offset, count), Phase::Relocating(search));
     }
@@ -65,7 +65,7 @@ impl Lane {
     pub(super) fn on_probed(
         &mut self,
         cx: &mut Context,
-        mut search: Search,
+        mut search: RelocationSearch,
         response: &Response<'_>,
     ) -> Result<(), Fault> {
         let (pulled, names) = (self.read_bounds(response)?, self.names.clone());
@@ -115,7 +115,7 @@ impl Lane {
         let predecessor =
             search.anchors.iter().find(|(broker, _)| !has_anchor && cx.sources[names.index].is_gone(broker));
         match next.or(search.probes.last().map(|probe| probe.offset)) {
-            Some(offset) => self.probe(cx, Search { offset, ..search }),
+            Some(offset) => self.probe(cx, RelocationSearch { offset, ..search }),
             None if predecessor.is_some_and(|(broker, _)| self.inherit_target(cx, broker)) => self.restart(Instant(0)),
             None => self.start_copying(search.at.offset, search.at.run),
         }
@@ -142,7 +142,7 @@ impl Lane {
     }
 
     /// Looks for copies of anchors in `records`. Returns whether the search's writer has written all of them.
-    fn scan(&mut self, cx: &Context, search: &mut Search, mut records: &[u8]) -> bool {
+    fn scan(&mut self, cx: &Context, search: &mut RelocationSearch, mut records: &[u8]) -> bool {
         while let Some(source) = SourceRecord::first(records, self.names.light_queue()) {
             let original = source.original(&self.names.mapping.source.topic);
             let Some((_, position)) = original.filter(|(lane, it)| search.writer == Some((*lane, it.run))) else {
@@ -156,7 +156,7 @@ impl Lane {
         search.at.run == self.writer.lane_end
     }
 
-    fn skip_to(&mut self, cx: &Context, search: &mut Search, anchor: &SourceRecord<'_>) {
+    fn skip_to(&mut self, cx: &Context, search: &mut RelocationSearch, anchor: &SourceRecord<'_>) {
         if search.at.offset <= anchor.offset {
             search.at.offset = anchor.offset + 1;
             self.writer.pass_over(anchor.position(search.at.run), anchor.record.stored_at, 0, cx.now.mono);

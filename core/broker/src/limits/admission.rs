@@ -34,7 +34,7 @@ const MAX_PAUSED_TOPICS: usize = 64;
 
 /// The resource that has run out.
 #[derive(Clone, Copy)]
-enum Shortage<'a> {
+enum ExhaustedResource<'a> {
     Cap,
     /// The part of the disk that bridges may fill. Other sends continue.
     BridgeSpace,
@@ -56,7 +56,7 @@ impl<S: Store> Broker<S> {
         self.check_accepts_writes()?;
         match self.check_writable() {
             _ if self.is_dead_letter_of_hold(send) => Ok(()),
-            Err(PutError::Refused(refusal)) => Err(self.refuse_send(send, Shortage::Storage(&refusal.remark))),
+            Err(PutError::Refused(refusal)) => Err(self.refuse_send(send, ExhaustedResource::Storage(&refusal.remark))),
             other => other,
         }
     }
@@ -87,9 +87,9 @@ impl<S: Store> Broker<S> {
             self.limits.read_ends.get_or_insert_default();
         }
         if !self.log.fits_cap(len) {
-            self.make_space(send, len, Shortage::Cap)?;
+            self.make_space(send, len, ExhaustedResource::Cap)?;
         } else if bridge.is_some() && !self.log.admit_bridged(len) {
-            self.make_space(send, len, Shortage::BridgeSpace)?;
+            self.make_space(send, len, ExhaustedResource::BridgeSpace)?;
         }
         let is_over_quota = self.log.store().is_over_quota();
         // A consumer commits a failed message only after it has sent the retry or the dead letter.
@@ -98,13 +98,13 @@ impl<S: Store> Broker<S> {
         }
         // The deliveries that free space need what is left of the preallocated log.
         if self.limits.is_blocked_by_deferred() && self.log.is_storage_full() {
-            return Err(self.refuse_send(send, Shortage::Storage("")));
+            return Err(self.refuse_send(send, ExhaustedResource::Storage("")));
         }
         if !self.has_reserve() && !is_over_quota {
             return Ok(());
         }
         match self.log.check_reserve(len + if is_over_quota { QUOTA_RESERVED_BYTES } else { RESERVED_BYTES }) {
-            Err(AppendError::Full(reason)) => Err(self.refuse_send(send, Shortage::Storage(reason))),
+            Err(AppendError::Full(reason)) => Err(self.refuse_send(send, ExhaustedResource::Storage(reason))),
             other => Ok(other?),
         }
     }
@@ -114,8 +114,13 @@ impl<S: Store> Broker<S> {
     }
 
     /// Makes a send of `len` bytes wait for a deletion, or refuses it. Returns `Ok` if it may proceed without one.
-    fn make_space(&mut self, send: &SendMessage<'_>, len: usize, shortage: Shortage<'_>) -> Result<(), PutError> {
-        let (needed, is_at_cap) = (self.log.start_for_append(len), matches!(shortage, Shortage::Cap));
+    fn make_space(
+        &mut self,
+        send: &SendMessage<'_>,
+        len: usize,
+        shortage: ExhaustedResource<'_>,
+    ) -> Result<(), PutError> {
+        let (needed, is_at_cap) = (self.log.start_for_append(len), matches!(shortage, ExhaustedResource::Cap));
         if self.config.retention.can_force() && bridge_send(send).is_none_or(|it| self.may_bridge_pass(it, needed)) {
             // The backlog of another topic does not stop a bridge before it stops producers.
             if !is_at_cap {
@@ -169,7 +174,7 @@ impl<S: Store> Broker<S> {
         if cap == 0 || self.log.size() < cap + cap.max(self.limits.initial_size) {
             return Ok(());
         }
-        Err(unavailable(&self.describe_shortage(Shortage::Cap, self.limits.blocker.as_ref())).into())
+        Err(unavailable(&self.describe_shortage(ExhaustedResource::Cap, self.limits.blocker.as_ref())).into())
     }
 
     fn is_dead_letter_of_hold(&self, send: &SendMessage<'_>) -> bool {
@@ -183,7 +188,7 @@ impl<S: Store> Broker<S> {
 
     /// Counts a refused send, and returns its error.
     #[cold]
-    fn refuse_send(&mut self, send: &SendMessage<'_>, shortage: Shortage<'_>) -> PutError {
+    fn refuse_send(&mut self, send: &SendMessage<'_>, shortage: ExhaustedResource<'_>) -> PutError {
         self.count_refusal(self.held_topic(send.topic, send.properties));
         let pause = bridge_send(send).and_then(|bridge| Some((bridge.name, self.obstacle_of(bridge)?)));
         let reason = self.describe_shortage(shortage, pause.map(|(_, it)| it).or(self.limits.blocker.as_ref()));
@@ -192,7 +197,7 @@ impl<S: Store> Broker<S> {
         }
         if let Some(blocker @ Blocker { claim, .. }) = &self.limits.blocker
             && !self.limits.is_refusing
-            && !matches!(shortage, Shortage::BridgeSpace)
+            && !matches!(shortage, ExhaustedResource::BridgeSpace)
             && self.stops_producers(blocker)
         {
             self.history.events.push(self.now.wall, EventKind::LogFull, &claim.group, &claim.topic);
@@ -204,27 +209,27 @@ impl<S: Store> Broker<S> {
 
     /// Adds the reasons for refused sends and paused bridges to the runtime info.
     pub(crate) fn describe_refusals(&self, add: &mut dyn FnMut(&str, String)) {
-        let cap = self.log.is_at_cap().then_some(Shortage::Cap);
+        let cap = self.log.is_at_cap().then_some(ExhaustedResource::Cap);
         if self.limits.is_refusing {
-            let shortage = cap.unwrap_or(Shortage::Storage(""));
+            let shortage = cap.unwrap_or(ExhaustedResource::Storage(""));
             return add("logFullReason", self.describe_shortage(shortage, self.limits.blocker.as_ref()));
         }
         for (topic, name) in self.limits.paused.iter().filter(|_| !self.is_slave()) {
             if let obstacle @ Some(_) = self.obstacle_of(BridgeSend { name, topic }) {
-                let reason = self.describe_shortage(cap.unwrap_or(Shortage::BridgeSpace), obstacle);
+                let reason = self.describe_shortage(cap.unwrap_or(ExhaustedResource::BridgeSpace), obstacle);
                 add(&format!("bridgeBlocked, {topic}"), reason);
             }
         }
     }
 
     /// Returns the cause and the remedy, separated by a semicolon.
-    fn describe_shortage(&self, shortage: Shortage<'_>, blocker: Option<&Blocker>) -> String {
+    fn describe_shortage(&self, shortage: ExhaustedResource<'_>, blocker: Option<&Blocker>) -> String {
         let (what, add_space) = match (shortage, blocker) {
-            (Shortage::BridgeSpace, None) => return "the disk is nearly full; free up disk space".into(),
-            (Shortage::BridgeSpace, Some(_)) => ("the disk is nearly full".into(), "free up disk space"),
-            (Shortage::Storage(reason), None) => return reason.into(),
-            (Shortage::Storage(_), Some(_)) => ("the broker's storage is full".into(), "free up space"),
-            (Shortage::Cap, _) => {
+            (ExhaustedResource::BridgeSpace, None) => return "the disk is nearly full; free up disk space".into(),
+            (ExhaustedResource::BridgeSpace, Some(_)) => ("the disk is nearly full".into(), "free up disk space"),
+            (ExhaustedResource::Storage(reason), None) => return reason.into(),
+            (ExhaustedResource::Storage(_), Some(_)) => ("the broker's storage is full".into(), "free up space"),
+            (ExhaustedResource::Cap, _) => {
                 (format!("the log has reached maxLogBytes ({} bytes)", self.config.max_log_bytes), "raise maxLogBytes")
             }
         };
@@ -241,7 +246,7 @@ impl<S: Store> Broker<S> {
                 "wait for its delivery".into(),
             ),
         };
-        if self.config.in_browser && matches!(shortage, Shortage::Storage(_)) {
+        if self.config.in_browser && matches!(shortage, ExhaustedResource::Storage(_)) {
             return format!("{cause}, and {}", self.log.store().full_message());
         }
         format!(

@@ -12,7 +12,7 @@ pub type Cursor = (GroupQueue, bool);
 #[derive(Debug, Default)]
 pub struct Observations {
     /// The message at which each ordered queue stands.
-    pub heads: OrdMap<GroupQueue, Head>,
+    pub heads: OrdMap<GroupQueue, ObservedHead>,
     /// The offset at which each unordered queue of a pulling member stands, and the time since which it does.
     pub stalls: OrdMap<GroupQueue, (i64, Instant)>,
     /// The last known store time at each cursor with lag. The store may drop a page between two scrapes.
@@ -26,7 +26,7 @@ pub struct Observations {
 }
 
 #[derive(Debug)]
-pub struct Head {
+pub struct ObservedHead {
     pub offset: i64,
     pub since: Instant,
     /// The time of the next attempt and the error, if the consumer has reported a failure.
@@ -44,8 +44,8 @@ pub struct StoreTime {
 
 impl Observations {
     /// Returns the head of a queue, after replacing one at another offset.
-    pub fn head(&mut self, now: Instant, queue: GroupQueue, offset: i64) -> &mut Head {
-        let new = || Head { offset, since: now, retry: None, is_skipped: false };
+    pub fn head(&mut self, now: Instant, queue: GroupQueue, offset: i64) -> &mut ObservedHead {
+        let new = || ObservedHead { offset, since: now, retry: None, is_skipped: false };
         let head = self.heads.entry(queue).or_insert_with(new);
         if head.offset != offset {
             *head = new();
@@ -53,7 +53,7 @@ impl Observations {
         head
     }
 
-    pub fn heads_of(&self, group: &str) -> impl Iterator<Item = (&GroupQueue, &Head)> {
+    pub fn heads_of(&self, group: &str) -> impl Iterator<Item = (&GroupQueue, &ObservedHead)> {
         self.heads.range((group.into(), String::new(), 0)..).take_while(move |(queue, _)| queue.0 == group)
     }
 }

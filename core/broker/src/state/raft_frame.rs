@@ -166,7 +166,7 @@ impl<'a> TableMessage<'a> {
         out.extend_from_slice(rest);
     }
 
-    fn decode(r: &mut Reader<'a>) -> Option<RaftPayload<'a>> {
+    fn decode(r: &mut FrameReader<'a>) -> Option<RaftPayload<'a>> {
         Some(RaftPayload::Tables(match r.byte()? {
             0 => Self::Keys(r.0),
             1 => Self::NeedSnapshot(r.u64()?),
@@ -307,12 +307,12 @@ impl<'a> RaftEnvelope<'a> {
         match *content {
             [version, ..] if version < 3 => Err(EnvelopeError::Incompatible { min: version, max: version }),
             [min, max, ..] if min > MAX_VERSION || max < MIN_VERSION => Err(EnvelopeError::Incompatible { min, max }),
-            [_, _, ref rest @ ..] => Self::read(Reader(rest)).ok_or(EnvelopeError::Malformed),
+            [_, _, ref rest @ ..] => Self::read(FrameReader(rest)).ok_or(EnvelopeError::Malformed),
             _ => Err(EnvelopeError::Malformed),
         }
     }
 
-    fn read(mut r: Reader<'a>) -> Option<Self> {
+    fn read(mut r: FrameReader<'a>) -> Option<Self> {
         let origin = r.origin()?;
         let from = origin.id;
         let payload = match r.byte()? {
@@ -325,7 +325,7 @@ impl<'a> RaftEnvelope<'a> {
                 let (is_new, has_log, is_leader) = (r.byte()? == 1, r.byte()? == 1, r.byte()? == 1);
                 let (term, last_entry) = (r.u64()?, (r.u64()?, r.u64()?));
                 let (group_id, count) = (r.u64()?, r.count()?);
-                let member = |r: &mut Reader<'a>| {
+                let member = |r: &mut FrameReader<'a>| {
                     Some(RaftMember { id: r.u64()?, is_learner: r.byte()? == 1, address: r.text()?.into() })
                 };
                 let members = (0..count).map(|_| member(&mut r)).collect::<Option<_>>()?;
@@ -402,9 +402,9 @@ fn put_message(out: &mut Vec<u8>, m: &Message, ends: &[LogPos], at: LogPos) {
     }
 }
 
-struct Reader<'a>(&'a [u8]);
+struct FrameReader<'a>(&'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> FrameReader<'a> {
     fn bytes(&mut self, len: usize) -> Option<&'a [u8]> {
         let (bytes, rest) = self.0.split_at_checked(len)?;
         self.0 = rest;
@@ -431,7 +431,7 @@ impl<'a> Reader<'a> {
 
     fn origin(&mut self) -> Option<Origin<'a>> {
         let len = u16::from_be_bytes([self.byte()?, self.byte()?]);
-        let mut r = Reader(self.bytes(len.into())?);
+        let mut r = FrameReader(self.bytes(len.into())?);
         let (id, group_id, segment_size) = (r.u64()?, r.u64()?, r.u64()?);
         Some(Origin { id, group_id, segment_size, group: r.text()?, broker_name: r.text()?, address: r.text()? })
     }

@@ -37,7 +37,7 @@ impl Default for RetryPolicy {
 impl RetryPolicy {
     /// Parses and validates a policy. Missing fields get Apache RocketMQ's defaults. The error describes the cause.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let fields = Fields::read(text).map_err(|error| format!("{error}"))?;
+        let fields = PolicyFields::read(text).map_err(|error| format!("{error}"))?;
         let [initial, max, multiplier] = fields.exponential;
         match (&*fields.kind, fields.next) {
             ("" | "CUSTOMIZED", None) => Ok(Self::default()),
@@ -90,13 +90,13 @@ impl RetryPolicy {
 }
 
 /// The fields of a policy before validation.
-struct Fields {
+struct PolicyFields {
     kind: String,
     next: Option<Vec<i64>>,
     exponential: [i64; 3],
 }
 
-impl Fields {
+impl PolicyFields {
     fn read(text: &str) -> Result<Self, WireError> {
         let mut fields = Self { kind: String::new(), next: None, exponential: DEFAULT_EXPONENTIAL };
         Reader::new(text.as_bytes()).object(|r, key| match &*key {

@@ -9,7 +9,7 @@ use skylark_core::record::properties::SystemProperties;
 use skylark_core::record::{Record, extend_java_hash, java_hash, sys_flag};
 use skylark_core::time::Unix;
 
-use super::Key;
+use super::IndexKey;
 use crate::recovery::check::{Probe, next_candidate, probe_unverified};
 
 /// A record that claims to be larger than this many bytes is treated as invalid.
@@ -93,7 +93,7 @@ pub fn scan_records(
 }
 
 /// Appends the keys of `record` to `out`.
-pub fn push(record: &Record<'_>, out: &mut Vec<Key>) {
+pub fn push(record: &Record<'_>, out: &mut Vec<IndexKey>) {
     add(
         prefix(record.topic),
         record.sys_flag,
@@ -110,7 +110,9 @@ pub fn add(
     flags: i32,
     properties: &SystemProperties<'_>,
     (at, stored): (LogPos, Unix),
-    out: &mut Vec<Key>,
+    out: &mut Vec<IndexKey>,
 ) {
-    for_each_key(flags, properties, |key, _| out.push(Key { hash: finish(extend_java_hash(prefix, key)), at, stored }));
+    for_each_key(flags, properties, |key, _| {
+        out.push(IndexKey { hash: finish(extend_java_hash(prefix, key)), at, stored })
+    });
 }

@@ -15,7 +15,7 @@
 pub mod keys;
 pub mod scan;
 
-pub use skylark_core::backend::{Key, PendingKeys};
+pub use skylark_core::backend::{IndexKey, PendingKeys};
 use skylark_core::ids::LogPos;
 use skylark_core::prelude::*;
 use skylark_core::sorted::sort;
@@ -275,7 +275,7 @@ impl<B: RandomAccess> IndexFile<B> {
 
     /// Appends as many of `keys` as fit, and returns their number. The keys must be in log order. After an error, call
     /// [`IndexFile::roll_back`] before using the file again.
-    pub fn append(&mut self, keys: &[Key]) -> Result<usize, B::Error> {
+    pub fn append(&mut self, keys: &[IndexKey]) -> Result<usize, B::Error> {
         let keys = &keys[..keys.len().min((self.layout.entries - self.header.count) as usize)];
         let Some(last) = keys.last() else { return Ok(0) };
         // Sort by slot, and keep log order within each slot.

@@ -26,7 +26,7 @@ use skylark_core::time::Unix;
 
 use crate::light::block::{Fields, put_all};
 pub use part::{Builder, Header, PartId, queue_name};
-use queues::{Queue, Queues};
+use queues::{KeptQueue, Queues};
 use spans::Span;
 
 /// A stored part.
@@ -73,7 +73,7 @@ pub struct Kept {
     queues: Queues,
     disk_bytes: u64,
     digest: u64,
-    cache: read::Cache,
+    cache: read::PartCache,
     /// The parts that are no longer served, but may still be stored.
     pub garbage: Vec<PartId>,
     /// The served parts that are known to be corrupt.
@@ -241,7 +241,7 @@ impl Kept {
         self.queues.get(queue).map_or(0, |queue| queue.base)
     }
 
-    fn ordinary_queues(&self) -> impl Iterator<Item = &Queue> {
+    fn ordinary_queues(&self) -> impl Iterator<Item = &KeptQueue> {
         self.queues.slots.iter().filter(|queue| queue.is_ordinary())
     }
 
@@ -253,7 +253,7 @@ impl Kept {
 
     /// Returns the offsets of ordinary queues that are missing between two parts before the position `start`.
     pub fn gaps(&self, start: LogPos) -> impl Iterator<Item = (&str, Range<QueueOffset>)> {
-        self.ordinary_queues().flat_map(move |Queue { name, spans, .. }| {
+        self.ordinary_queues().flat_map(move |KeptQueue { name, spans, .. }| {
             let pairs = spans.after(0).zip(spans.after(0).skip(1));
             let pairs = pairs.filter(move |(_, next)| self.part_of(next).id.from < start);
             pairs.map(|(span, next)| (&**name, span.end()..next.first)).filter(|(_, gap)| !gap.is_empty())

@@ -116,7 +116,7 @@ fn put_text(out: &mut Vec<u8>, text: &str) {
 
 /// The decoded index of a part.
 #[derive(Debug, Default)]
-pub struct Index {
+pub struct PartIndex {
     pub entries: Vec<LightEntry>,
     /// The offset of each record in the part.
     pub starts: Vec<u32>,
@@ -126,7 +126,7 @@ pub struct Index {
     pub keys: Vec<(u32, u32)>,
 }
 
-impl Index {
+impl PartIndex {
     pub fn decode(bytes: &[u8], first_record: usize) -> Option<Self> {
         let mut fields = Fields(strip_checksum(bytes)?);
         let mut index = Self { entries: fields.entries((LogPos(0), Unix(0)))?, ..Self::default() };

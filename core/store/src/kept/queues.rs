@@ -12,14 +12,14 @@ use skylark_core::prelude::*;
 use super::spans::Spans;
 
 #[derive(Debug, Default)]
-pub struct Queue {
+pub struct KeptQueue {
     pub name: Box<str>,
     pub spans: Spans,
     /// The offset of the latest record that created the lite topic. It is 0 if no part has had such a record.
     pub base: QueueOffset,
 }
 
-impl Queue {
+impl KeptQueue {
     /// Returns whether this is an ordinary queue, and not a lite topic.
     pub fn is_ordinary(&self) -> bool {
         self.name.contains(':')
@@ -29,7 +29,7 @@ impl Queue {
 #[derive(Debug, Default)]
 pub struct Queues {
     /// The queues by number. An unused slot has no runs.
-    pub slots: Vec<Queue>,
+    pub slots: Vec<KeptQueue>,
     free: Vec<usize>,
     /// The hash of each queue's name, and its number.
     hashes: OrdMap<(u64, usize), ()>,
@@ -38,7 +38,7 @@ pub struct Queues {
 }
 
 impl Queues {
-    pub fn get(&self, name: &str) -> Option<&Queue> {
+    pub fn get(&self, name: &str) -> Option<&KeptQueue> {
         self.find(name, hash(name)).map(|number| &self.slots[number])
     }
 
@@ -60,7 +60,7 @@ impl Queues {
         }
         let number = self.find(name, hash).unwrap_or_else(|| {
             let number = self.free.pop().unwrap_or_else(|| {
-                self.slots.push(Queue::default());
+                self.slots.push(KeptQueue::default());
                 self.slots.len() - 1
             });
             self.slots[number].name = name.into();

@@ -7,7 +7,7 @@ use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::prelude::*;
 use skylark_core::time::Unix;
 
-use super::part::{self, Header, Index};
+use super::part::{self, Header, PartIndex};
 use super::{Kept, KeptLoad, MAX_NESTED, Part, PartId, Purpose, Span};
 use crate::consume_queue::CqUnit;
 use crate::index::keys;
@@ -29,7 +29,7 @@ const MAX_SEARCHES: usize = 1024;
 struct Loaded {
     id: PartId,
     /// `None` if the stored index is corrupt.
-    index: Option<Index>,
+    index: Option<PartIndex>,
     /// Ranges of the part, each with its offset.
     windows: Vec<(usize, Vec<u8>)>,
     bytes: usize,
@@ -37,7 +37,7 @@ struct Loaded {
 
 /// The loaded parts, ordered by their last load.
 #[derive(Debug, Default)]
-pub(super) struct Cache {
+pub(super) struct PartCache {
     parts: VecDeque<Loaded>,
     bytes: usize,
     /// The size limit, if it is not the default.
@@ -48,7 +48,7 @@ pub(super) struct Cache {
     absent_key: Option<(u32, PartId)>,
 }
 
-impl Cache {
+impl PartCache {
     fn take(&mut self, id: PartId) -> Option<Loaded> {
         let index = self.parts.iter().rposition(|loaded| loaded.id == id)?;
         self.parts.remove(index).inspect(|loaded| self.bytes -= loaded.bytes)
@@ -107,7 +107,7 @@ impl Kept {
         self.cache.max_bytes = Some(bytes.clamp(MIN_CACHE_BYTES, CACHE_BYTES));
     }
 
-    fn index(&self, part: &Part, purpose: Purpose) -> Result<&Index, CacheMiss> {
+    fn index(&self, part: &Part, purpose: Purpose) -> Result<&PartIndex, CacheMiss> {
         let loaded = self.cache.parts.iter().rfind(|loaded| loaded.id == part.id);
         let loaded = loaded.ok_or_else(|| miss(part.id, part.index.clone(), purpose))?;
         loaded.index.as_ref().ok_or_else(|| rebuild_miss(part.id))
@@ -143,7 +143,8 @@ impl Kept {
             (Purpose::Rebuild, _) => {
                 let (_, bytes) = part::rebuild(id, bytes).unwrap_or_default();
                 let header = Header::decode(&bytes).unwrap_or_default();
-                let index = bytes.get(header.index.clone()).and_then(|bytes| Index::decode(bytes, header.index.end));
+                let index =
+                    bytes.get(header.index.clone()).and_then(|bytes| PartIndex::decode(bytes, header.index.end));
                 rebuilt = Some(Header { is_corrupt, ..header });
                 Loaded { id, index: Some(index.unwrap_or_default()), windows: [(0, bytes)].into(), bytes: 0 }
             }
@@ -152,9 +153,11 @@ impl Kept {
                 loaded.windows.insert(0, (load.offset, bytes.into()));
                 loaded
             }
-            (_, loaded) => {
-                loaded.unwrap_or_else(|| Loaded { id, index: Index::decode(bytes, first_record), ..Loaded::default() })
-            }
+            (_, loaded) => loaded.unwrap_or_else(|| Loaded {
+                id,
+                index: PartIndex::decode(bytes, first_record),
+                ..Loaded::default()
+            }),
         };
         if let Purpose::Index(Some(at)) = load.purpose
             && loaded.index.is_some()

@@ -37,14 +37,14 @@ impl Span {
 }
 
 #[derive(Debug, Default)]
-struct Block {
+struct SpanBlock {
     /// The end and the part of the last run.
     end: QueueOffset,
     part: u64,
     bytes: Vec<u8>,
 }
 
-impl Block {
+impl SpanBlock {
     fn push(&mut self, span: Span) {
         if self.bytes.capacity() - self.bytes.len() < SPAN_BYTES {
             self.bytes.reserve_exact(self.bytes.len().min(GROWTH_BYTES) + SPAN_BYTES);
@@ -76,7 +76,7 @@ fn zigzag(difference: u64) -> u64 {
 
 #[derive(Debug, Default)]
 pub struct Spans {
-    blocks: VecDeque<Block>,
+    blocks: VecDeque<SpanBlock>,
 }
 
 impl Spans {
@@ -87,7 +87,7 @@ impl Spans {
     /// Returns the runs that end after `offset`.
     pub fn after(&self, offset: QueueOffset) -> impl Iterator<Item = Span> {
         let later = self.blocks.range(self.blocks.partition_point(|block| block.end <= offset)..);
-        later.flat_map(Block::iter).skip_while(move |span| span.end() <= offset)
+        later.flat_map(SpanBlock::iter).skip_while(move |span| span.end() <= offset)
     }
 
     /// Returns the last run that matches.
@@ -111,7 +111,7 @@ impl Spans {
     /// Removes one run of a part.
     pub fn remove(&mut self, part: u64) {
         // Retention removes the oldest part, and a merge the newest ones.
-        let has_part = |block: &Block| block.iter().any(|span| span.part == part);
+        let has_part = |block: &SpanBlock| block.iter().any(|span| span.part == part);
         let index =
             if self.blocks.front().is_some_and(has_part) { Some(0) } else { self.blocks.iter().rposition(has_part) };
         let Some(index) = index else { return };
@@ -134,7 +134,7 @@ impl Spans {
         if spans.is_empty() {
             return;
         }
-        let mut block = Block::default();
+        let mut block = SpanBlock::default();
         for span in spans {
             block.push(*span);
         }

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::part::{Index, Run};
+use super::part::{PartIndex, Run};
 use super::*;
 use crate::chunks::append_checksum;
 use skylark_core::prelude::*;
@@ -97,7 +97,7 @@ proptest! {
             prop_assert_eq!(transfer::Transfer::decode(&encoded), Some(message));
         }
         let bytes: Vec<u8> = append_checksum(bytes);
-        prop_assert!(Index::decode(&bytes, 0).is_none_or(|index| index.starts.len() == index.entries.len()));
+        prop_assert!(PartIndex::decode(&bytes, 0).is_none_or(|index| index.starts.len() == index.entries.len()));
         let part = [&(bytes.len() as u32).to_be_bytes()[..], &bytes].concat();
         prop_assert!(Header::decode(&part).is_none_or(|header| header.index.start == part.len()));
     }

@@ -18,15 +18,15 @@ const PAGE_OVERHEAD: usize = 8;
 
 /// A queue, the end offset of one of its pages, and the number of the page's load. Pages with the same end do not replace
 /// each other, because a request that needs both would load them in turn forever.
-type PageKey = (LightKey, QueueOffset, u64);
+type LightPageKey = (LightKey, QueueOffset, u64);
 
 /// The loaded pages. The page that was loaded first is evicted first.
 #[derive(Debug, Default)]
 pub struct Cache {
     /// Each page, with the target that it starts at.
-    pages: OrdMap<PageKey, (Page, Target)>,
+    pages: OrdMap<LightPageKey, (Page, Target)>,
     /// The key and weight of each recent load. Its page may have been removed since.
-    loads: VecDeque<(PageKey, usize)>,
+    loads: VecDeque<(LightPageKey, usize)>,
     last_load: u64,
     weight: usize,
 }

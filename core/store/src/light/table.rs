@@ -25,7 +25,7 @@ const LITE_PREFIX: &str = "%LMQ%$";
 
 /// A light queue. An unused slot has an empty name.
 #[derive(Debug, Default)]
-pub struct Queue {
+pub struct LightQueue {
     pub name: Box<str>,
     pub head: Head,
     /// Index of the queue's parent in [`Table::parents`].
@@ -67,10 +67,10 @@ pub fn is_floor_name(name: &str) -> bool {
 #[derive(Debug, Default)]
 pub struct Table {
     seed: u64,
-    shards: Vec<HashTable<Entry>>,
+    shards: Vec<HashTable<TableEntry>>,
     /// The most recently hashed name, with its hash. A send looks up the same name several times.
     last_hashed: RefCell<(String, u64)>,
-    chunks: Vec<Vec<Queue>>,
+    chunks: Vec<Vec<LightQueue>>,
     free: Vec<LightKey>,
     pub parent_ids: OrdMap<Box<str>, u32>,
     pub parents: Vec<Parent>,
@@ -82,12 +82,12 @@ pub struct Table {
 
 /// A slot in a hash table. It keeps part of the name's hash, so that growing the table reads no names.
 #[derive(Clone, Copy, Debug)]
-struct Entry {
+struct TableEntry {
     hash: u32,
     key: LightKey,
 }
 
-/// Widens the hash of an [`Entry`]. The hash table uses both the lowest and the highest bits of the result.
+/// Widens the hash of an [`TableEntry`]. The hash table uses both the lowest and the highest bits of the result.
 fn widen(hash: u32) -> u64 {
     u64::from(hash) << 32 | u64::from(hash)
 }
@@ -125,7 +125,7 @@ impl Table {
 
     pub fn find(&self, name: &str) -> Option<LightKey> {
         let (shard, hash) = self.hash(name);
-        let is_match = |entry: &Entry| entry.hash == hash && *self[entry.key].name == *name;
+        let is_match = |entry: &TableEntry| entry.hash == hash && *self[entry.key].name == *name;
         self.shards.get(shard)?.find(widen(hash), is_match).map(|entry| entry.key)
     }
 
@@ -139,17 +139,17 @@ impl Table {
             if slots.is_multiple_of(CHUNK) {
                 self.chunks.push(Vec::new());
             }
-            self.chunks[slots / CHUNK].push(Queue::default());
+            self.chunks[slots / CHUNK].push(LightQueue::default());
             LightKey(slots as u32)
         });
         let parent = self.intern_parent(parent_name(name));
-        self[key] = Queue { name: name.into(), parent, ..Queue::default() };
+        self[key] = LightQueue { name: name.into(), parent, ..LightQueue::default() };
         if let Some(lane) = LaneId::parse(name) {
             self.lanes.insert(lane);
         }
         self.shards.resize_with(SHARDS, HashTable::new);
         let (shard, hash) = self.hash(name);
-        self.shards[shard].insert_unique(widen(hash), Entry { hash, key }, |entry| widen(entry.hash));
+        self.shards[shard].insert_unique(widen(hash), TableEntry { hash, key }, |entry| widen(entry.hash));
         key
     }
 
@@ -163,7 +163,7 @@ impl Table {
     }
 
     /// Frees a slot and returns its queue.
-    pub fn remove(&mut self, key: LightKey) -> Queue {
+    pub fn remove(&mut self, key: LightKey) -> LightQueue {
         let queue = core::mem::take(&mut self[key]);
         let (shard, hash) = self.hash(&queue.name);
         if let Ok(entry) = self.shards[shard].find_entry(widen(hash), |entry| entry.key == key) {
@@ -222,21 +222,21 @@ impl Table {
     }
 
     /// Returns the queues that have had a visible message, in slot order.
-    pub fn queues(&self) -> impl Iterator<Item = &Queue> {
+    pub fn queues(&self) -> impl Iterator<Item = &LightQueue> {
         self.chunks.iter().flatten().filter(|queue| queue.head.max > 0)
     }
 }
 
 impl Index<LightKey> for Table {
-    type Output = Queue;
+    type Output = LightQueue;
 
-    fn index(&self, key: LightKey) -> &Queue {
+    fn index(&self, key: LightKey) -> &LightQueue {
         &self.chunks[key.0 as usize / CHUNK][key.0 as usize % CHUNK]
     }
 }
 
 impl IndexMut<LightKey> for Table {
-    fn index_mut(&mut self, key: LightKey) -> &mut Queue {
+    fn index_mut(&mut self, key: LightKey) -> &mut LightQueue {
         &mut self.chunks[key.0 as usize / CHUNK][key.0 as usize % CHUNK]
     }
 }

@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
-use super::list::{Host, join};
+use super::list::{HostName, join};
 use super::{hosts_of, own_host};
 use crate::server::member_query::{GroupView, Members};
 use crate::server::peer_handshake::{PeerAcceptor, PeerSecurity};
@@ -106,7 +106,7 @@ fn decide(
     own: &GroupView,
     responses: &[(String, io::Result<GroupView>)],
 ) -> Result<Option<Members>, String> {
-    let views = || responses.iter().filter_map(|(address, view)| Some((Host::of(address), view.as_ref().ok()?)));
+    let views = || responses.iter().filter_map(|(address, view)| Some((HostName::of(address), view.as_ref().ok()?)));
     let has_same_hosts = |view: &GroupView| hosts_of(&view.members) == hosts_of(&own.members);
     if let Some((peer, view)) = views().filter(|(_, it)| it.has_joined).max_by_key(|(_, it)| has_same_hosts(it)) {
         return match () {

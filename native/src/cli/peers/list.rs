@@ -12,12 +12,12 @@ const MAX_HOSTS: usize = 9;
 
 /// A host name in lowercase or an IP address, so that equal hosts have one spelling. Names sort after addresses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Host {
+pub(crate) enum HostName {
     Ip(IpAddr),
     Name(String),
 }
 
-impl Host {
+impl HostName {
     /// Returns the host of `HOST` or `HOST:PORT`.
     pub(crate) fn of(address: &str) -> Self {
         let host = host_name(address);
@@ -38,7 +38,7 @@ impl Host {
     }
 }
 
-impl fmt::Display for Host {
+impl fmt::Display for HostName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Ip(ip) => ip.fmt(f),
@@ -48,16 +48,17 @@ impl fmt::Display for Host {
 }
 
 /// Returns each host with the port of its NameServer, sorted.
-pub(crate) fn parse(text: &str) -> Result<Vec<(Host, u16)>, String> {
+pub(crate) fn parse(text: &str) -> Result<Vec<(HostName, u16)>, String> {
     const EXPECTED: &str = "list host names or IP addresses, such as 10.0.0.1,10.0.0.2,[fd00::3]";
     let addresses = parse_namesrvs(text).map_err(|_| format!("{text:?} is not a list of hosts; {EXPECTED}"))?;
     let port = |address: &str| address.rsplit(':').next().and_then(|port| port.parse().ok()).unwrap_or_default();
-    let mut hosts: Vec<(Host, u16)> = addresses.iter().map(|address| (Host::of(address), port(address))).collect();
+    let mut hosts: Vec<(HostName, u16)> =
+        addresses.iter().map(|address| (HostName::of(address), port(address))).collect();
     hosts.sort();
     for (host, _) in &hosts {
         let is_usable = match host {
-            Host::Ip(ip) => !ip.is_unspecified() && !ip.is_multicast(),
-            Host::Name(name) => !name.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.'),
+            HostName::Ip(ip) => !ip.is_unspecified() && !ip.is_multicast(),
+            HostName::Name(name) => !name.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.'),
         };
         if !is_usable {
             return Err(format!("{host} is not the address of a host; {EXPECTED}"));

@@ -18,7 +18,7 @@ use skylark_core::config::raft::member_name;
 use skylark_core::settings::TlsMode;
 use skylark_tools::terminal::CommandError;
 
-use self::list::{Host, is_local, join};
+use self::list::{HostName, is_local, join};
 use self::stored::StoredNode;
 use super::settings::Resolved;
 use crate::server::member_query::{self, Members};
@@ -28,7 +28,7 @@ type Settings = Resolved<BrokerConfig>;
 /// The list in `peers`, and what this host's store knows.
 pub(super) struct Peers {
     /// Each host with the port of its NameServer.
-    hosts: Vec<(Host, u16)>,
+    hosts: Vec<(HostName, u16)>,
     stored: StoredNode,
 }
 
@@ -98,7 +98,7 @@ impl Peers {
     }
 
     /// A member that the list lacks is assumed to use the same port as the first listed host.
-    fn namesrv_port(&self, host: &Host) -> u16 {
+    fn namesrv_port(&self, host: &HostName) -> u16 {
         self.hosts.iter().find(|(listed, _)| listed == host).unwrap_or(&self.hosts[0]).1
     }
 
@@ -108,9 +108,9 @@ impl Peers {
         &self,
         settings: &mut Settings,
         listen: Option<SocketAddr>,
-    ) -> Result<(Host, SocketAddr), CommandError> {
+    ) -> Result<(HostName, SocketAddr), CommandError> {
         let resolve = |(id, address): &(u64, String)| {
-            let host = Host::of(address);
+            let host = HostName::of(address);
             Member { id: *id, ips: host.resolve(), host }
         };
         let members: Vec<Member> = settings.config.raft.members.iter().map(resolve).collect();
@@ -144,7 +144,7 @@ impl Peers {
                 || format!("dLegerSelfId is {}, which is not in dLegerPeers; remove it", member_name(config.raft.id));
             return by_id(config.raft.id).ok_or_else(unknown);
         }
-        let found = find_this_host(members, config.advertise.as_deref().map(Host::of), bind_ip);
+        let found = find_this_host(members, config.advertise.as_deref().map(HostName::of), bind_ip);
         if self.stored.members.is_empty() {
             return check_aliases(members).and(found);
         }
@@ -158,7 +158,7 @@ impl Peers {
             ));
         };
         // A name may not resolve for now, or resolve to the outside of a NAT.
-        let is_plausible = |_| !matches!(own.host, Host::Ip(ip) if !is_local(ip));
+        let is_plausible = |_| !matches!(own.host, HostName::Ip(ip) if !is_local(ip));
         if found.map_or_else(is_plausible, |found| found.id == id) {
             return Ok(own);
         }
@@ -179,7 +179,7 @@ impl Peers {
         let own = own_host(&settings.config);
         let members = first_start::confirm_members(&settings.config).await?;
         self.set_members(settings, &members)?;
-        let id = members.iter().find(|(_, address)| Some(Host::of(address)) == own).map_or(0, |(id, _)| *id);
+        let id = members.iter().find(|(_, address)| Some(HostName::of(address)) == own).map_or(0, |(id, _)| *id);
         settings.derive("dLegerSelfId", &member_name(id))
     }
 
@@ -191,7 +191,7 @@ impl Peers {
 
 struct Member {
     id: u64,
-    host: Host,
+    host: HostName,
     ips: Vec<IpAddr>,
 }
 
@@ -201,8 +201,8 @@ impl Member {
     fn listen_ip(&self, members: &[Self]) -> IpAddr {
         let is_loopback = |member: &Self| !member.ips.is_empty() && member.ips.iter().all(IpAddr::is_loopback);
         match (&self.host, self.ips.iter().min()) {
-            (Host::Ip(ip), _) => *ip,
-            (Host::Name(name), Some(ip))
+            (HostName::Ip(ip), _) => *ip,
+            (HostName::Name(name), Some(ip))
                 if members.iter().all(is_loopback) && (members.len() > 1 || name == "localhost") =>
             {
                 *ip
@@ -215,21 +215,25 @@ impl Member {
 
 /// Returns the member with the `advertised` host, or else the one with the IP address `bind_ip`, or else the only one with a
 /// local address.
-fn find_this_host(members: &[Member], advertised: Option<Host>, bind_ip: Option<IpAddr>) -> Result<&Member, String> {
+fn find_this_host(
+    members: &[Member],
+    advertised: Option<HostName>,
+    bind_ip: Option<IpAddr>,
+) -> Result<&Member, String> {
     if let Some(member) = members.iter().find(|member| Some(&member.host) == advertised.as_ref()) {
         return Ok(member);
     }
     let is_own = |ip: &IpAddr| bind_ip.map_or_else(|| is_local(*ip), |bound| bound.to_canonical() == *ip);
     let local: Vec<&Member> = members.iter().filter(|member| member.ips.iter().any(is_own)).collect();
     let all = join(members.iter().map(|member| &member.host));
-    match (&local[..], advertised.or(bind_ip.map(Host::Ip))) {
+    match (&local[..], advertised.or(bind_ip.map(HostName::Ip))) {
         ([member], _) => Ok(member),
         (_, Some(host)) => Err(format!("this host, {host}, is not in peers ({all}); add it on all hosts")),
         ([], None) => {
             let describe = |member: &Member| match (&member.host, member.ips.first()) {
-                (Host::Name(name), Some(ip)) => format!("{name} is {ip}"),
-                (Host::Name(name), None) => format!("{name} does not resolve"),
-                (Host::Ip(ip), _) => ip.to_string(),
+                (HostName::Name(name), Some(ip)) => format!("{name} is {ip}"),
+                (HostName::Name(name), None) => format!("{name} does not resolve"),
+                (HostName::Ip(ip), _) => ip.to_string(),
             };
             Err(format!(
                 "this host is not in peers, because none of these is a local address: {}; add it on all hosts. Behind NAT, list \
@@ -257,10 +261,10 @@ fn check_aliases(members: &[Member]) -> Result<(), String> {
     Ok(())
 }
 
-fn hosts_of(members: &[(u64, String)]) -> BTreeSet<Host> {
-    members.iter().map(|(_, address)| Host::of(address)).collect()
+fn hosts_of(members: &[(u64, String)]) -> BTreeSet<HostName> {
+    members.iter().map(|(_, address)| HostName::of(address)).collect()
 }
 
-fn own_host(config: &BrokerConfig) -> Option<Host> {
-    config.raft.members.iter().find(|(id, _)| *id == config.raft.id).map(|(_, address)| Host::of(address))
+fn own_host(config: &BrokerConfig) -> Option<HostName> {
+    config.raft.members.iter().find(|(id, _)| *id == config.raft.id).map(|(_, address)| HostName::of(address))
 }

@@ -39,7 +39,7 @@ pub(super) const MAX_ROUTES: usize = 4096;
 pub(super) const MAX_TOPIC_BYTES: usize = 255;
 
 /// A topic's route with its absent brokers, or `None` if the NameServers do not know the topic.
-type Route = Option<Arc<TopicRoute>>;
+type KnownRoute = Option<Arc<TopicRoute>>;
 /// Decodes a NameServer's response. `None` means that the NameServer lacks the value.
 type Decode<T> = fn(&[u8]) -> Result<Option<T>, WireError>;
 
@@ -82,7 +82,7 @@ impl Directory {
     }
 
     /// Returns a topic's route, and looks it up first if the cached one is older than `max_age`.
-    pub(crate) async fn get(&self, topic: &str, max_age: Duration) -> Result<Route, String> {
+    pub(crate) async fn get(&self, topic: &str, max_age: Duration) -> Result<KnownRoute, String> {
         let lookup = |deadline, _| async move {
             let decode = |body: &[u8]| placement::decode_route(body).map(Some);
             self.lookup(&route_request(topic), decode, placement::decode_remark, deadline).await
@@ -93,7 +93,7 @@ impl Directory {
     }
 
     /// Returns a topic's current route. The cache is not trusted for a missing topic, which may just have been created.
-    pub(crate) async fn route(&self, topic: &str) -> Result<Route, String> {
+    pub(crate) async fn route(&self, topic: &str) -> Result<KnownRoute, String> {
         match self.get(topic, FRESH_ROUTE_TTL).await? {
             Some(route) if !route.brokers.is_empty() => Ok(Some(route)),
             _ => self.get(topic, Duration::ZERO).await,

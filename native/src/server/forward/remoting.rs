@@ -53,7 +53,7 @@ pub(crate) async fn serve(door: Arc<Forwarder>, acl: Arc<SharedAcl>, accepted: A
     pipe.confirm();
     let (upstreams, exchanges, heartbeat, token) = Default::default();
     let client = source.client();
-    let mut session = Session {
+    let mut session = ForwardedSession {
         door,
         acl,
         client,
@@ -79,7 +79,7 @@ pub(crate) async fn serve(door: Arc<Forwarder>, acl: Arc<SharedAcl>, accepted: A
     }
 }
 
-struct Session {
+struct ForwardedSession {
     door: Arc<Forwarder>,
     acl: Arc<SharedAcl>,
     client: Client,
@@ -97,7 +97,7 @@ struct Session {
     vip: VipWatch,
 }
 
-impl Session {
+impl ForwardedSession {
     /// Forwards requests until the connection fails, or until it becomes a tunnel to the returned server.
     async fn run(&mut self) -> io::Result<Socket> {
         let started_at = Instant::now();

@@ -13,7 +13,7 @@ use tracing::warn;
 
 use super::host::CallHost;
 use super::limits::{MAX_REJECTED_BYTES, MIN_SLOW_TRANSFER};
-use super::peer::Peer;
+use super::peer::GrpcPeer;
 use super::session::ActiveCall;
 use super::stream::{Reset, Stream, Writer};
 use super::{Grpc, GrpcBroker, front_door, proxy, telemetry};
@@ -21,7 +21,7 @@ use crate::server::acl::SharedAcl;
 use crate::server::sign_ins::{Protocol, SignIn};
 
 /// Serves one call. The future runs in the connection's task, and ends soon after the stream is reset.
-pub(super) async fn serve(grpc: &Grpc, peer: &Arc<Peer>, mut stream: Stream) {
+pub(super) async fn serve(grpc: &Grpc, peer: &Arc<GrpcPeer>, mut stream: Stream) {
     match grpc {
         Grpc::None => {
             let message = "this port does not serve gRPC; use the port of a Skylark broker or NameServer";
@@ -47,7 +47,7 @@ pub(super) async fn serve(grpc: &Grpc, peer: &Arc<Peer>, mut stream: Stream) {
 }
 
 /// Authenticates a call, and rejects it if that fails.
-async fn admit(acl: &SharedAcl, peer: &Peer, stream: &mut Stream) -> Option<Principal> {
+async fn admit(acl: &SharedAcl, peer: &GrpcPeer, stream: &mut Stream) -> Option<Principal> {
     let result = authenticate(acl, peer, stream);
     match &result {
         Ok(_) => peer.mark_established(),
@@ -56,7 +56,7 @@ async fn admit(acl: &SharedAcl, peer: &Peer, stream: &mut Stream) -> Option<Prin
     result.ok()
 }
 
-async fn serve_broker(broker: &Arc<GrpcBroker>, peer: &Arc<Peer>, stream: &mut Stream) {
+async fn serve_broker(broker: &Arc<GrpcBroker>, peer: &Arc<GrpcPeer>, stream: &mut Stream) {
     let Some(principal) = admit(&broker.acl, peer, stream).await else { return };
     let max_len = stream.method.max_request_bytes(broker.engine.read(|broker| broker.limits().max_body));
     let Ok(message) = stream.read_request(max_len).await else { return };
@@ -87,7 +87,7 @@ async fn serve_broker(broker: &Arc<GrpcBroker>, peer: &Arc<Peer>, stream: &mut S
     writer.respond(skylark_grpc::unary(&host, method, message).await);
 }
 
-fn authenticate(acl: &SharedAcl, peer: &Peer, stream: &Stream) -> Result<Principal, Status> {
+fn authenticate(acl: &SharedAcl, peer: &GrpcPeer, stream: &Stream) -> Result<Principal, Status> {
     let metadata = &stream.metadata;
     metadata.check_client_id()?;
     let access = acl.is_enabled().then(|| acl.access()).flatten();
@@ -115,7 +115,7 @@ async fn reject(stream: &mut Stream, status: Status) {
 }
 
 /// Serves ReceiveMessage. The handler always finishes, because the broker may already have assigned it messages.
-async fn receive(host: &CallHost<'_>, session: &ActiveCall, peer: &Peer, message: Bytes, writer: &mut Writer) {
+async fn receive(host: &CallHost<'_>, session: &ActiveCall, peer: &GrpcPeer, message: Bytes, writer: &mut Writer) {
     let timeout = host.metadata().timeout_ms.map(Duration::from_millis);
     let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
     let mut handler = pin!(skylark_grpc::receive(host, message));

@@ -28,7 +28,7 @@ use super::limits::{
     CLEANUP_TIMEOUT, CONNECTION_BYTES, CONNECTION_WINDOW, MAX_CALLS, MAX_HEADER_BYTES, MAX_RESETS, MAX_STREAMS,
     SEND_BUFFER_BYTES, STREAM_WINDOW, TICK,
 };
-use super::peer::Peer;
+use super::peer::GrpcPeer;
 use super::stream::{Outgoing, Stream, Writer};
 use super::{Grpc, call};
 use crate::server::accept::Accepted;
@@ -41,7 +41,7 @@ const MAX_ROUNDS: usize = 16;
 pub(crate) async fn serve(accepted: Accepted, grpc: Grpc) {
     let Accepted { socket, source, reservation, bytes, lacks_tls, .. } = accepted;
     let (addrs, upstreams) = (source.addrs, Upstreams::new(source.clone(), grpc.forwarder().cloned()));
-    let Some(peer) = Peer::new(source, reservation, CONNECTION_BYTES + socket.heap_size(), upstreams) else {
+    let Some(peer) = GrpcPeer::new(source, reservation, CONNECTION_BYTES + socket.heap_size(), upstreams) else {
         return debug!(peer = %addrs.peer, "gRPC connection rejected: the memory limit is reached");
     };
     let handshake = h2::server::Builder::new()
@@ -195,7 +195,7 @@ impl Http2 {
 /// The running calls of a connection. Dropping it detaches the connection from its sessions.
 struct Calls {
     grpc: Grpc,
-    peer: Arc<Peer>,
+    peer: Arc<GrpcPeer>,
     running: FuturesUnordered<BoxFuture<'static, ()>>,
     /// Identifies this task to the engine.
     id: ConnId,
@@ -204,7 +204,7 @@ struct Calls {
 }
 
 impl Calls {
-    fn new(grpc: Grpc, peer: Arc<Peer>) -> Self {
+    fn new(grpc: Grpc, peer: Arc<GrpcPeer>) -> Self {
         let id = grpc.broker().map_or(ConnId(0), |broker| broker.engine.new_conn());
         Self { grpc, peer, running: FuturesUnordered::new(), id, flush: None }
     }

@@ -48,18 +48,18 @@ pub(super) struct Upstreams {
 }
 
 /// The connection to one broker. Its lock is held while connecting, so that concurrent calls share a connection.
-type Slot = Arc<tokio::sync::Mutex<Option<Upstream>>>;
+type Slot = Arc<tokio::sync::Mutex<Option<GrpcUpstream>>>;
 
 fn is_open(slot: &Slot) -> bool {
     slot.try_lock().is_ok_and(|slot| slot.as_ref().is_some_and(|upstream| !upstream.driver.is_finished()))
 }
 
-struct Upstream {
+struct GrpcUpstream {
     sender: SendRequest<Bytes>,
     driver: JoinHandle<()>,
 }
 
-impl Drop for Upstream {
+impl Drop for GrpcUpstream {
     fn drop(&mut self) {
         self.driver.abort();
     }
@@ -205,7 +205,7 @@ async fn connect(
     forwarder: &Arc<Forwarder>,
     address: &str,
     client: Client,
-) -> Result<Upstream, Box<dyn std::error::Error + Send + Sync>> {
+) -> Result<GrpcUpstream, Box<dyn std::error::Error + Send + Sync>> {
     let (socket, replaced) =
         (forwarder.connect(address, client).await?, Arc::clone(forwarder).replaced(address.into()));
     let mut builder = h2::client::Builder::new();
@@ -227,7 +227,7 @@ async fn connect(
             () = replaced => {}
         }
     });
-    Ok(Upstream { sender, driver })
+    Ok(GrpcUpstream { sender, driver })
 }
 
 /// Returns when the broker stops answering pings.

@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
 use super::forward::send_and_wait;
-use super::peer::Peer;
+use super::peer::GrpcPeer;
 use super::proxy::{masters, no_master, pass};
 use super::stream::Stream;
 use crate::server::forward::Forwarder;
@@ -27,7 +27,7 @@ use crate::server::forward::directory::{FRESH_ROUTE_TTL, ROUTE_TTL};
 /// Number of a client's Telemetry commands that wait for a broker. A broker that is further behind gets a new stream.
 const MAX_QUEUED_COMMANDS: usize = 4;
 
-pub(super) async fn serve(door: &Arc<Forwarder>, peer: &Peer, stream: &mut Stream) {
+pub(super) async fn serve(door: &Arc<Forwarder>, peer: &GrpcPeer, stream: &mut Stream) {
     let (method, max_len) = (stream.method, stream.method.max_request_bytes(MAX_BODY));
     let Ok(request) = stream.read_request(max_len).await else { return };
     let Some(request) = request else { return telemetry(door, peer, stream, max_len).await };
@@ -77,7 +77,7 @@ async fn destinations(door: &Forwarder, target: &Target) -> Result<Vec<String>, 
 }
 
 /// Keeps a Telemetry stream open to each master that the client uses, so that its own stream outlives any of them.
-async fn telemetry(door: &Forwarder, peer: &Peer, stream: &mut Stream, max_len: usize) {
+async fn telemetry(door: &Forwarder, peer: &GrpcPeer, stream: &mut Stream, max_len: usize) {
     let Stream { headers, reader, writer, .. } = stream;
     let (to_client, mut commands) = mpsc::channel(1);
     let (mut settings, mut topics) = (None, Vec::new());
@@ -133,7 +133,7 @@ async fn used_masters(door: &Forwarder, topics: &[String]) -> Vec<String> {
 
 /// Runs the stream to one broker. Returns its trailers if the broker has rejected the client.
 async fn relay_telemetry(
-    peer: &Peer,
+    peer: &GrpcPeer,
     address: String,
     headers: &HeaderMap,
     mut messages: mpsc::Receiver<Bytes>,

@@ -16,8 +16,8 @@ use skylark_core::wire::request::{Delivery, Request};
 use skylark_grpc::{ClientState, Host, Metadata, Method, Status};
 
 use super::forward::{lookup_failed, unreachable};
-use super::peer::{Peer, lock};
-use super::session::Session;
+use super::peer::{GrpcPeer, lock};
+use super::session::GrpcSession;
 use super::{FileBroker, LogSlice};
 use crate::server::forward::directory::FRESH_ROUTE_TTL;
 use crate::server::session::NotAccepted;
@@ -26,8 +26,8 @@ use crate::server::traits::{Admission, Machine as _};
 /// The host of one call.
 pub(super) struct CallHost<'a> {
     /// The call's connection, or `None` while the session answers a request of the broker.
-    peer: Option<&'a Peer>,
-    session: &'a Session,
+    peer: Option<&'a GrpcPeer>,
+    session: &'a GrpcSession,
     headers: &'a HeaderMap,
     metadata: &'a Metadata,
     receive: Mutex<Receive>,
@@ -43,8 +43,8 @@ enum Receive {
 
 impl<'a> CallHost<'a> {
     pub(super) fn new(
-        peer: Option<&'a Peer>,
-        session: &'a Session,
+        peer: Option<&'a GrpcPeer>,
+        session: &'a GrpcSession,
         headers: &'a HeaderMap,
         metadata: &'a Metadata,
     ) -> Self {

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::limits::{MAX_IN_TRANSIT_BYTES, MAX_READ_BYTES, PING_AFTER, READER_TIMEOUT, SILENCE_GRACE, TICK};
-use super::peer::Peer;
+use super::peer::GrpcPeer;
 use crate::server::budget::frame_timeout;
 use crate::server::conn::IDLE_TIMEOUT;
 use crate::tls::Socket;
@@ -39,12 +39,12 @@ pub(super) struct Traffic {
 pub(super) struct MeteredSocket {
     socket: Socket,
     detected: Bytes,
-    peer: Arc<Peer>,
+    peer: Arc<GrpcPeer>,
     is_write_blocked: bool,
 }
 
 impl MeteredSocket {
-    pub(super) fn new(socket: Socket, detected: Vec<u8>, peer: Arc<Peer>) -> Self {
+    pub(super) fn new(socket: Socket, detected: Vec<u8>, peer: Arc<GrpcPeer>) -> Self {
         Self { socket, detected: detected.into(), peer, is_write_blocked: false }
     }
 

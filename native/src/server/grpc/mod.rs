@@ -26,14 +26,13 @@ mod tests;
 
 use std::sync::Arc;
 
-use skylark_broker::Broker;
-use skylark_file_store::{LogReader, OsFileSystem};
 use skylark_tools::net::CLOSE_TIMEOUT;
 use tokio::sync::watch;
 
 pub(crate) use self::connection::serve;
 pub(crate) use self::proxy::GrpcNamesrv;
 use self::session::Sessions;
+use crate::server::FileBroker;
 use crate::server::acl::SharedAcl;
 use crate::server::engine::Engine;
 use crate::server::forward::Forwarder;
@@ -43,7 +42,6 @@ use crate::server::traits::Machine;
 /// The first bytes of the HTTP/2 connection preface.
 pub(crate) const PREFACE: &[u8] = b"PRI ";
 
-type FileBroker = Broker<LogReader<OsFileSystem>>;
 type LogSlice = <FileBroker as Machine>::LogSlice;
 
 /// The server behind a listener's gRPC connections.

@@ -20,7 +20,7 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// One client connection.
-pub(super) struct Peer {
+pub(super) struct GrpcPeer {
     pub(super) source: Source,
     pub(super) sessions: Attachments,
     pub(super) upstreams: Upstreams,
@@ -34,7 +34,7 @@ pub(super) struct Peer {
     closing: Notify,
 }
 
-impl Peer {
+impl GrpcPeer {
     /// `base_bytes` is the memory of the connection itself. Returns `None` if it exceeds a budget.
     pub(super) fn new(
         source: Source,
@@ -72,8 +72,8 @@ impl Peer {
     }
 
     /// Reserves `bytes` of memory. Returns `None` if that exceeds the account's limit or the listener's budget.
-    pub(super) fn charge(&self, account: Account, bytes: usize) -> Option<Charge> {
-        let mut charge = Charge { memory: Arc::clone(&self.memory), account, bytes: 0 };
+    pub(super) fn charge(&self, account: Account, bytes: usize) -> Option<GrpcCharge> {
+        let mut charge = GrpcCharge { memory: Arc::clone(&self.memory), account, bytes: 0 };
         charge.resize(bytes).then_some(charge)
     }
 
@@ -107,13 +107,13 @@ struct Memory {
 }
 
 /// Reserved memory, which is released on drop.
-pub(super) struct Charge {
+pub(super) struct GrpcCharge {
     memory: Arc<Mutex<Memory>>,
     account: Account,
     bytes: usize,
 }
 
-impl Charge {
+impl GrpcCharge {
     /// Changes the charge to `bytes`. Returns `false` without a change if that exceeds a limit.
     #[must_use]
     pub(super) fn resize(&mut self, bytes: usize) -> bool {
@@ -129,7 +129,7 @@ impl Charge {
     }
 }
 
-impl Drop for Charge {
+impl Drop for GrpcCharge {
     fn drop(&mut self) {
         // Shrinking never fails.
         let _ = self.resize(0);

@@ -15,7 +15,7 @@ use skylark_grpc::{Code, GrpcCode, GrpcError, Method, Status, named_broker};
 
 use super::GrpcBroker;
 use super::forward::{lookup_failed, send_and_wait, send_message, unreachable};
-use super::peer::{Peer, lock};
+use super::peer::{GrpcPeer, lock};
 use super::stream::{ReadError, Reader, Stream, Writer};
 use crate::server::acl::SharedAcl;
 use crate::server::forward::Forwarder;
@@ -31,7 +31,12 @@ pub(crate) struct GrpcNamesrv {
 
 impl GrpcNamesrv {
     /// Returns the addresses of the brokers that can serve a call, in the order in which to try them.
-    async fn destinations(&self, peer: &Peer, stream: &Stream, request: Option<&Bytes>) -> Result<Vec<String>, Status> {
+    async fn destinations(
+        &self,
+        peer: &GrpcPeer,
+        stream: &Stream,
+        request: Option<&Bytes>,
+    ) -> Result<Vec<String>, Status> {
         use Method::{
             AckMessage, ChangeInvisibleDuration, ForwardMessageToDeadLetterQueue, ReceiveMessage, SendMessage,
         };
@@ -65,7 +70,7 @@ impl GrpcNamesrv {
         Ok(masters(brokers, |other| name.as_deref() == Some(other)))
     }
 
-    pub(super) async fn pass(&self, peer: &Peer, stream: &mut Stream) {
+    pub(super) async fn pass(&self, peer: &GrpcPeer, stream: &mut Stream) {
         // The broker enforces its own limit, which the NameServer does not know.
         let has_destination =
             stream.method != Method::SendMessage || self.destinations(peer, stream, None).await.is_ok();
@@ -112,7 +117,7 @@ pub(super) fn masters(brokers: &[BrokerData], is_wanted: impl Fn(&str) -> bool) 
 }
 
 /// The reason that a call could not be passed on completely.
-enum Failure {
+enum ProxyFailure {
     Request(ReadError),
     /// No broker has responded. Holds the request, if it has been read.
     NoResponse(Status, Bytes),
@@ -122,7 +127,7 @@ enum Failure {
 /// Passes a call to the first of `addresses` that responds. Dropping the upstream call resets it, so the broker sees
 /// a cancellation as it would from the client.
 pub(super) async fn pass(
-    peer: &Peer,
+    peer: &GrpcPeer,
     stream: &mut Stream,
     addresses: Result<Vec<String>, Status>,
     message: Option<Bytes>,
@@ -133,27 +138,27 @@ pub(super) async fn pass(
     let call = async {
         let start = start(peer, addresses, method, headers, message.as_ref());
         let (response, request) = tokio::select! {
-            started = start => started.map_err(|status| Failure::NoResponse(status, message.clone().unwrap_or_default()))?,
-            () = writer.reset() => return Err(Failure::Request(ReadError::Reset)),
+            started = start => started.map_err(|status| ProxyFailure::NoResponse(status, message.clone().unwrap_or_default()))?,
+            () = writer.reset() => return Err(ProxyFailure::Request(ReadError::Reset)),
         };
         tokio::select! {
             result = copy_response(response, writer) => result,
-            Err(error) = copy_requests(reader, request, max_len), if message.is_none() => Err(Failure::Request(error)),
+            Err(error) = copy_requests(reader, request, max_len), if message.is_none() => Err(ProxyFailure::Request(error)),
         }
     };
     let result = tokio::select! {
         result = call => result,
-        () = peer.closing() => Err(Failure::Interrupted("the server is shutting down".into())),
+        () = peer.closing() => Err(ProxyFailure::Interrupted("the server is shutting down".into())),
     };
     let unavailable = |message| Err(GrpcError::new(GrpcCode::Unavailable, message));
     match result {
         Ok(()) => {}
-        Err(Failure::Request(error)) => writer.refuse(method, error),
-        Err(Failure::NoResponse(status, _)) if method == Method::Telemetry => {
+        Err(ProxyFailure::Request(error)) => writer.refuse(method, error),
+        Err(ProxyFailure::NoResponse(status, _)) if method == Method::Telemetry => {
             writer.finish(unavailable(status.message));
         }
-        Err(Failure::NoResponse(status, request)) => writer.respond(Ok(method.failure_for(request, status))),
-        Err(Failure::Interrupted(cause)) => {
+        Err(ProxyFailure::NoResponse(status, request)) => writer.respond(Ok(method.failure_for(request, status))),
+        Err(ProxyFailure::Interrupted(cause)) => {
             writer.finish(unavailable(format!("the forwarded call was interrupted: {cause}; retry")));
         }
     }
@@ -161,7 +166,7 @@ pub(super) async fn pass(
 
 /// Starts the call at each address in turn, until a broker sends response headers.
 async fn start(
-    peer: &Peer,
+    peer: &GrpcPeer,
     addresses: Result<Vec<String>, Status>,
     method: Method,
     headers: &HeaderMap,
@@ -197,10 +202,10 @@ async fn copy_requests(reader: &mut Reader, mut request: SendStream<Bytes>, max_
 }
 
 /// Copies a response, no faster than the client reads it.
-async fn copy_response(response: Response<RecvStream>, writer: &mut Writer) -> Result<(), Failure> {
+async fn copy_response(response: Response<RecvStream>, writer: &mut Writer) -> Result<(), ProxyFailure> {
     let (head, mut body) = response.into_parts();
     let (interrupted, reset) =
-        (|error: h2::Error| Failure::Interrupted(error.to_string()), Failure::Request(ReadError::Reset));
+        (|error: h2::Error| ProxyFailure::Interrupted(error.to_string()), ProxyFailure::Request(ReadError::Reset));
     let mut trailers = head.headers;
     if !trailers.contains_key("grpc-status") {
         writer.start();
@@ -217,7 +222,7 @@ async fn copy_response(response: Response<RecvStream>, writer: &mut Writer) -> R
             body.flow_control().release_capacity(len).map_err(interrupted)?;
         }
         let received = body.trailers().await.map_err(interrupted)?;
-        trailers = received.ok_or_else(|| Failure::Interrupted("the broker sent no gRPC status".into()))?;
+        trailers = received.ok_or_else(|| ProxyFailure::Interrupted("the broker sent no gRPC status".into()))?;
     }
     writer.finish_with(trailers);
     Ok(())

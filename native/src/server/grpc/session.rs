@@ -22,17 +22,17 @@ use tokio::time::{Instant, sleep_until};
 
 use super::host::CallHost;
 use super::limits::{IN_TRANSIT, MAX_SESSIONS, SESSION_BYTES, SESSION_GRACE};
-use super::peer::{Account, Charge, Peer, lock};
+use super::peer::{Account, GrpcCharge, GrpcPeer, lock};
 use super::{FileBroker, GrpcBroker};
 use crate::server::conn::IDLE_TIMEOUT;
 use crate::server::session;
 
 /// A client id and a source address.
-type Key = (String, IpAddr);
+type SessionKey = (String, IpAddr);
 
 /// The open sessions of a broker.
 #[derive(Default)]
-pub(super) struct Sessions(Mutex<HashMap<Key, Vec<Arc<Session>>>>);
+pub(super) struct Sessions(Mutex<HashMap<SessionKey, Vec<Arc<GrpcSession>>>>);
 
 impl Sessions {
     pub(super) fn close_all(&self) {
@@ -46,7 +46,7 @@ impl Sessions {
 pub(super) struct Attachments(Mutex<Vec<Attachment>>);
 
 struct Attachment {
-    session: Arc<Session>,
+    session: Arc<GrpcSession>,
     /// The start of the session's latest call on this connection.
     last_call: Instant,
 }
@@ -56,7 +56,7 @@ impl Attachments {
     pub(super) fn enter(
         &self,
         broker: &Arc<GrpcBroker>,
-        peer: &Peer,
+        peer: &GrpcPeer,
         addrs: ConnAddrs,
         metadata: &Metadata,
         principal: Principal,
@@ -84,9 +84,15 @@ impl Attachments {
         let sessions = open.entry(key.clone()).or_default();
         let call = sessions.iter().find_map(|session| session.start_call(&principal, now)).unwrap_or_else(|| {
             let (sender, frames) = mpsc::unbounded();
-            let state =
-                State { last_call: now, active_at: now, calls: 1, connections: 0, streams: Vec::new(), ending: None };
-            let session = Arc::new(Session {
+            let state = Activity {
+                last_call: now,
+                active_at: now,
+                calls: 1,
+                connections: 0,
+                streams: Vec::new(),
+                ending: None,
+            };
+            let session = Arc::new(GrpcSession {
                 link: session::Session::open(&broker.engine, addrs, &principal, Some(sender)),
                 broker: Arc::clone(broker),
                 principal,
@@ -119,19 +125,19 @@ impl Drop for Attachment {
     }
 }
 
-pub(super) struct Session {
+pub(super) struct GrpcSession {
     pub(super) link: session::Session<FileBroker>,
     pub(super) broker: Arc<GrpcBroker>,
     pub(super) principal: Principal,
-    pub(super) key: Key,
+    pub(super) key: SessionKey,
     pub(super) client: Mutex<ClientState>,
-    state: Mutex<State>,
+    state: Mutex<Activity>,
     may_end: Notify,
     /// The session's memory, which the connection that opened it reserves until it ends.
-    _charge: Charge,
+    _charge: GrpcCharge,
 }
 
-struct State {
+struct Activity {
     /// The start of the latest call, and the latest end of a call or a connection.
     last_call: Instant,
     active_at: Instant,
@@ -151,7 +157,7 @@ enum Ending {
     Ended,
 }
 
-impl State {
+impl Activity {
     /// Returns the time at which the session ends unless a call starts.
     fn deadline(&self) -> Instant {
         match self.ending {
@@ -163,7 +169,7 @@ impl State {
     }
 }
 
-impl Session {
+impl GrpcSession {
     fn start_call(self: &Arc<Self>, principal: &Principal, now: Instant) -> Option<ActiveCall> {
         let mut state = lock(&self.state);
         if self.principal != *principal || state.ending == Some(Ending::Ended) || self.link.is_closed() {
@@ -232,14 +238,14 @@ impl Session {
 
 /// Keeps a session open while a call runs.
 pub(super) struct ActiveCall {
-    session: Arc<Session>,
+    session: Arc<GrpcSession>,
     started_at: Instant,
 }
 
 impl ActiveCall {
     /// Handles the abrupt end of a long poll, or the end of a Telemetry stream. If the client's link has broken, the
     /// responses around its last call may not have arrived, so the broker must not renew their messages for hours.
-    pub(super) fn on_interrupted(&self, peer: &Peer, is_telemetry: bool) {
+    pub(super) fn on_interrupted(&self, peer: &GrpcPeer, is_telemetry: bool) {
         let attached = lock(&peer.sessions.0);
         let on_connection = attached.iter().find(|it| Arc::ptr_eq(&it.session, &self.session)).map(|it| it.last_call);
         drop(attached);
@@ -258,9 +264,9 @@ impl ActiveCall {
 }
 
 impl Deref for ActiveCall {
-    type Target = Session;
+    type Target = GrpcSession;
 
-    fn deref(&self) -> &Session {
+    fn deref(&self) -> &GrpcSession {
         &self.session
     }
 }

@@ -15,7 +15,7 @@ use skylark_grpc::frame::Decoder;
 use skylark_grpc::{Code, GrpcCode, GrpcError, Metadata, Method, Status};
 
 use super::limits::{CALL_BYTES, ENTRY_BYTES, SENDER_TIMEOUT};
-use super::peer::{Account, Charge, Peer};
+use super::peer::{Account, GrpcCharge, GrpcPeer};
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
@@ -47,7 +47,7 @@ impl Stream {
     }
 
     /// Checks the headers of a request. Answers the request and returns `None` if it is not a valid call.
-    pub(super) fn accept(peer: &Arc<Peer>, request: Request<RecvStream>, mut writer: Writer) -> Option<Self> {
+    pub(super) fn accept(peer: &Arc<GrpcPeer>, request: Request<RecvStream>, mut writer: Writer) -> Option<Self> {
         let (head, body) = request.into_parts();
         let headers = head.headers;
         // Browsers cannot connect with HTTP/2 directly, but a reverse proxy could pass their requests on.
@@ -106,7 +106,7 @@ impl From<GrpcError> for ReadError {
 pub(super) struct Reader {
     body: RecvStream,
     decoder: Option<Decoder>,
-    charge: Charge,
+    charge: GrpcCharge,
     base_bytes: usize,
     /// The size of the latest message, which stays charged while the handler uses it.
     returned_bytes: usize,
@@ -159,13 +159,13 @@ impl Reader {
 /// Response bytes that stay charged until h2 has written or discarded them.
 pub(super) struct Outgoing {
     bytes: Bytes,
-    peer: Arc<Peer>,
-    _charge: Charge,
+    peer: Arc<GrpcPeer>,
+    _charge: GrpcCharge,
 }
 
 impl Outgoing {
     /// Returns `None` if the connection has too many unsent bytes.
-    pub(super) fn new(peer: &Arc<Peer>, bytes: Bytes) -> Option<Self> {
+    pub(super) fn new(peer: &Arc<GrpcPeer>, bytes: Bytes) -> Option<Self> {
         let charge = peer.charge(Account::Responses, bytes.len() + ENTRY_BYTES)?;
         Some(Self { bytes, peer: Arc::clone(peer), _charge: charge })
     }
@@ -192,7 +192,7 @@ pub(super) struct Reset;
 
 /// Writes a response. Dropping it before the response is complete resets the stream.
 pub(super) struct Writer {
-    peer: Arc<Peer>,
+    peer: Arc<GrpcPeer>,
     head: SendResponse<Outgoing>,
     /// Present once the response headers are queued.
     body: Option<SendStream<Outgoing>>,
@@ -200,7 +200,7 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(peer: &Arc<Peer>, head: SendResponse<Outgoing>) -> Self {
+    pub(super) fn new(peer: &Arc<GrpcPeer>, head: SendResponse<Outgoing>) -> Self {
         Self { peer: Arc::clone(peer), head, body: None, is_complete: false }
     }
 

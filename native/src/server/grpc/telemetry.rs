@@ -11,7 +11,7 @@ use skylark_grpc::{GrpcCode, GrpcError, Host as _, Method, telemetry};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::host::CallHost;
-use super::peer::Peer;
+use super::peer::GrpcPeer;
 use super::session::ActiveCall;
 use super::stream::{Reader, Reset, Writer};
 
@@ -23,7 +23,7 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) async fn serve(
     host: &CallHost<'_>,
     session: &ActiveCall,
-    peer: &Peer,
+    peer: &GrpcPeer,
     reader: &mut Reader,
     writer: &mut Writer,
     max_len: usize,
@@ -42,7 +42,7 @@ pub(super) async fn serve(
 async fn exchange(
     (host, session): (&CallHost<'_>, &ActiveCall),
     commands: &mut UnboundedReceiver<Bytes>,
-    peer: &Peer,
+    peer: &GrpcPeer,
     reader: &mut Reader,
     writer: &mut Writer,
     max_len: usize,

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::connection::UpgradeTarget;
-use super::topics::{BrokerSession, Upstream};
+use super::topics::{BrokerSession, IdleUpstream};
 use crate::server::accept::Source;
 use crate::server::budget::Reservation;
 
@@ -37,7 +37,7 @@ pub(super) struct PeerState {
     pub(super) stream: Option<watch::Receiver<bool>>,
     /// The broker session of the previous request, so that per-connection quotas span the requests of a connection.
     pub(super) session: Option<BrokerSession>,
-    pub(super) upstream: Option<Upstream>,
+    pub(super) upstream: Option<IdleUpstream>,
     /// The sender of the current request. A proxy uses one connection for many clients.
     source: Option<Source>,
 }

@@ -7,7 +7,7 @@ use skylark_core::ids::LogPos;
 use skylark_core::time::Unix;
 use skylark_core::topic_attributes::TopicPolicy;
 use skylark_core::wire::body::TopicConfigTable;
-use skylark_store::kept::part::{Header, Index};
+use skylark_store::kept::part::{Header, PartIndex};
 
 #[derive(Debug, Default)]
 pub struct ExpiredMessages {
@@ -34,7 +34,7 @@ impl ExpiredMessages {
     /// Adds the records of a part that precede the start of the log.
     pub fn add_part(&mut self, part: &[u8], log_start: LogPos) {
         let Some(header) = Header::decode(part) else { return };
-        let index = part.get(header.index).and_then(|bytes| Index::decode(bytes, 0)).unwrap_or_default();
+        let index = part.get(header.index).and_then(|bytes| PartIndex::decode(bytes, 0)).unwrap_or_default();
         for entry in index.entries.iter().filter(|entry| entry.unit.at < log_start) {
             self.add(&header.topic, entry.stored);
         }

@@ -27,7 +27,7 @@ use skylark_core::wire::body::losses::LossTable;
 use skylark_core::wire::body::settings::SettingTable;
 use skylark_core::wire::body::{RaftMeta, TopicConfigTable};
 use skylark_store::archive::{
-    ArchiveError, Eraser, Header, RangeScan, Reader, SECTION_SIZE, Section, Writer, scan_range,
+    ArchiveError, ArchiveHeader, Eraser, RangeScan, Reader, SECTION_SIZE, Section, Writer, scan_range,
 };
 use skylark_store::checkpoint::Checkpoint;
 use skylark_store::consume_queue::{ConsumeQueues, CqUnit, UNIT};
@@ -142,7 +142,7 @@ pub(super) type CorruptRanges = Vec<(LogPos, u64)>;
 /// ranges.
 pub(super) fn scan_log<F: FileSystem, E>(
     log: &segments::Segments<F>,
-    Header { segment, first, end, .. }: Header,
+    ArchiveHeader { segment, first, end, .. }: ArchiveHeader,
     mut visit: impl FnMut(LogPos, &[u8]) -> Result<(), E>,
 ) -> Result<CorruptRanges, E> {
     let (mut at, mut read_len, mut bytes, mut corrupt) = (first, SECTION_SIZE, Vec::new(), CorruptRanges::new());
@@ -201,7 +201,7 @@ pub fn export<F: FileSystem>(
 ) -> Result<Exported, TransferError> {
     let OpenedStore { recovered, backend, .. } = store;
     let Shared { log, units, .. } = &*backend.0;
-    let header = Header {
+    let header = ArchiveHeader {
         segment: recovered.segment,
         first: recovered.first,
         end: recovered.end,
@@ -314,7 +314,7 @@ fn queue_ends<F: FileSystem>(
 }
 
 fn write_archive<F: FileSystem>(
-    header: Header,
+    header: ArchiveHeader,
     SourceTables { archived, mut warnings, .. }: SourceTables,
     (log, kept): (&segments::Segments<F>, &KeptFiles<'_, F>),
     (ends, light): (Vec<UnitRun>, &LightQueues),
@@ -358,7 +358,7 @@ fn write_archive<F: FileSystem>(
 /// a deletion then cannot leave a gap. Returns a warning for each corrupt part, of which it exports the valid records.
 fn export_parts<F: FileSystem>(
     kept: &KeptFiles<'_, F>,
-    header: Header,
+    header: ArchiveHeader,
     mut parts: BTreeSet<PartId>,
     mut put: impl FnMut(PartId, Vec<u8>) -> Result<(), TransferError>,
 ) -> Result<Vec<String>, TransferError> {
@@ -543,7 +543,7 @@ struct Importer {
     log: segments::Segments<OsFileSystem>,
     units: consume_queue::ConsumeQueueFiles<OsFileSystem>,
     light: LightFiles<OsFileSystem>,
-    header: Header,
+    header: ArchiveHeader,
     written_end: LogPos,
     /// Number of records written so far.
     records: u64,
@@ -560,7 +560,7 @@ struct Importer {
 }
 
 impl Importer {
-    fn new(dir: &Path, header: Header) -> Result<Self, TransferError> {
+    fn new(dir: &Path, header: ArchiveHeader) -> Result<Self, TransferError> {
         let (min, max) = SEGMENT_RANGE;
         if !(min..=max).contains(&header.segment) || !header.segment.is_multiple_of(min) {
             return Err(TransferError::Segment(header.segment));

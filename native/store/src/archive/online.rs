@@ -14,7 +14,7 @@ use skylark_core::ids::LogPos;
 use skylark_core::record::DelayLevels;
 use skylark_core::record::raft_marker::RAFT_TOPIC;
 use skylark_store::Table;
-use skylark_store::archive::Header;
+use skylark_store::archive::ArchiveHeader;
 use skylark_store::checkpoint::{Checkpoint, CheckpointFile};
 
 use super::checkpointed::{recover_queues, scan_tail};
@@ -75,7 +75,8 @@ pub fn export_online(
     }
     let parts = KeptFiles(&files, path);
     let kept = parts.is_used().map_err(TransferError::Store)?;
-    let header = Header { segment, first: recovered.first, end: records.end, light: recovered.light.is_used(), kept };
+    let header =
+        ArchiveHeader { segment, first: recovered.first, end: records.end, light: recovered.light.is_used(), kept };
     // A deleted segment frees no space while it is open, so a broker on a nearly full disk would delete ever more.
     let on_progress = |done, total| {
         progress(done, total);

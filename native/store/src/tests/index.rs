@@ -229,7 +229,7 @@ fn lookup_detects_corrupt_file_and_triggers_rebuild() {
 
 #[test]
 fn java_entries_are_kept_only_if_durable() {
-    use skylark_store::index::{IndexFile, Key, keys};
+    use skylark_store::index::{IndexFile, IndexKey, keys};
     let layout = options(SIZE).index.expect("small");
     // Simulate a Java broker that adds 50 more messages to the newest index file. It does not update `skylark/index`,
     // the file in which Skylark saves the state of the index.
@@ -238,9 +238,9 @@ fn java_entries_are_kept_only_if_durable() {
         store.index().expect("indexed");
         store.files();
         store.append(50);
-        let java: Vec<Key> = (100..150)
+        let java: Vec<IndexKey> = (100..150)
             .flat_map(|n| [format!("k{n}"), "all".into()].map(|key| (n, key)))
-            .map(|(n, key): (usize, String)| Key {
+            .map(|(n, key): (usize, String)| IndexKey {
                 hash: keys::hash("T", &key),
                 at: store.at[n],
                 stored: Unix(1_700_000_000_000 + store.at[n].0 as i64),

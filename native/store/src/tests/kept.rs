@@ -126,7 +126,7 @@ fn an_import_reports_corrupt_parts_and_messages_beyond_their_retention() {
         let table = (Table::Topics, TopicConfigTable { topics: vec![topic], ..TopicConfigTable::default() }.encode());
         let (first, log) = (LogPos(SIZE), conformance::sample(LogPos(SIZE), "T", 0, 0, b"body"));
         let end = first.plus(log.len() as u64);
-        let header = archive::Header { segment: SIZE, first, end, light: false, kept: true };
+        let header = archive::ArchiveHeader { segment: SIZE, first, end, light: false, kept: true };
         let (mut writer, mut bytes) = Writer::new(&header, std::slice::from_ref(&table));
         let parts = parts.into_iter().map(|(id, bytes)| Section::Kept(id, bytes));
         for section in

@@ -53,7 +53,7 @@ pub struct Access {
 pub struct RunningBridge(Arc<Shared>);
 
 struct Shared {
-    state: Mutex<State>,
+    state: Mutex<DriverState>,
     clock: Clock,
     local: Access,
     remote: Access,
@@ -63,7 +63,7 @@ struct Shared {
     closed: watch::Sender<bool>,
 }
 
-struct State {
+struct DriverState {
     machine: Bridge,
     conns: OrdMap<ConnId, Outgoing>,
     last_conn: u64,
@@ -85,7 +85,8 @@ impl RunningBridge {
     pub fn start(config: BridgeConfig, local: Access, remote: Access) -> Result<Self, ConfigError> {
         let clock = Clock::default();
         let machine = Bridge::new(config, seed(), clock.now())?;
-        let state = State { machine, conns: OrdMap::new(), last_conn: 0, armed: None, close_reason: String::new() };
+        let state =
+            DriverState { machine, conns: OrdMap::new(), last_conn: 0, armed: None, close_reason: String::new() };
         let shared = Arc::new(Shared {
             state: Mutex::new(state),
             clock,
@@ -153,7 +154,7 @@ impl RunningBridge {
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, DriverState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -171,7 +172,7 @@ impl Shared {
     }
 
     /// Runs `input` on the locked state, then processes all outputs and events that the state machine produces.
-    fn with<R>(self: &Arc<Self>, input: impl FnOnce(&mut State, Now) -> R) -> R {
+    fn with<R>(self: &Arc<Self>, input: impl FnOnce(&mut DriverState, Now) -> R) -> R {
         let mut state = self.lock();
         let result = input(&mut state, self.clock.now());
         while let Some(output) = state.machine.poll_output() {
@@ -188,7 +189,7 @@ impl Shared {
         result
     }
 
-    fn handle_output(self: &Arc<Self>, state: &mut State, output: Output<NoSlice>) {
+    fn handle_output(self: &Arc<Self>, state: &mut DriverState, output: Output<NoSlice>) {
         match output {
             Output::Dial { link, address } => drop(tokio::spawn(Arc::clone(self).dial(link, address))),
             Output::SendFrame { conn, frame } => state.send(conn, frame),
@@ -317,7 +318,7 @@ impl Shared {
     }
 }
 
-impl State {
+impl DriverState {
     fn send(&self, conn: ConnId, frame: Vec<u8>) {
         let Some(Outgoing { queue, is_websocket, .. }) = self.conns.get(&conn).filter(|_| !frame.is_empty()) else {
             return;

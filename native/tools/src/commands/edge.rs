@@ -31,10 +31,10 @@ pub struct Edge {
 enum EdgeCommand {
     /// List the edges with their health, last contact and last reported lag.
     #[command(after_help = "Examples:\n  skylark edge list\n  skylark edge list --unhealthy --json")]
-    List(List),
+    List(ListEdges),
     /// Show an edge's last report, with its mappings and errors.
     #[command(after_help = "Example:\n  skylark edge describe shop-17")]
-    Describe(Describe),
+    Describe(DescribeEdge),
     /// Remove retired edges from the list. Their messages and progress stay. Asks for confirmation.
     #[command(
         after_help = "Examples:\n  skylark edge forget shop-17\n  skylark edge forget --offline-for 30d --dry-run"
@@ -43,7 +43,7 @@ enum EdgeCommand {
 }
 
 #[derive(Debug, Args)]
-struct List {
+struct ListEdges {
     /// List only the edges that are offline, failing or behind.
     #[arg(long)]
     unhealthy: bool,
@@ -54,7 +54,7 @@ struct List {
 }
 
 #[derive(Debug, Args)]
-struct Describe {
+struct DescribeEdge {
     /// Name of the edge's bridge.
     name: String,
     #[command(flatten)]
@@ -100,7 +100,7 @@ impl Edge {
     }
 }
 
-impl List {
+impl ListEdges {
     async fn run(self) -> Result<(), CommandError> {
         let cluster = self.scope.discover_all(&[], None).await?;
         let mut edges = self.owner.select(&cluster, None).await?;
@@ -115,7 +115,7 @@ impl List {
     }
 }
 
-impl Describe {
+impl DescribeEdge {
     async fn run(self) -> Result<(), CommandError> {
         let cluster = self.scope.discover_all(&[], None).await?;
         let state = self.owner.select(&cluster, Some(&self.name)).await?.remove(0);

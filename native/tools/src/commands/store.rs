@@ -26,11 +26,11 @@ use crate::terminal::{CommandError, escape, pluralize};
 )]
 pub struct StoreCommand {
     #[command(subcommand)]
-    command: Command,
+    command: StoreAction,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum StoreAction {
     /// Export a store to a single archive file, which the playground can also import.
     #[command(after_help = "Example:\n  skylark store export --dir ./data backup.skylark")]
     Export {
@@ -88,21 +88,21 @@ struct DelayLevelArg {
 
 impl StoreCommand {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
-        if let Command::Export { file, .. } = &self.command {
+        if let StoreAction::Export { file, .. } = &self.command {
             tokio::spawn(remove_on_signal(ShutdownSignal::install()?, partial_path(file)));
-        } else if let Command::Import { .. } = &self.command {
+        } else if let StoreAction::Import { .. } = &self.command {
             tokio::spawn(cancel_import_on_signal(ShutdownSignal::install()?));
         }
         let work = || match self.command {
-            Command::Export { store_dir, delay, online, force, file } => {
+            StoreAction::Export { store_dir, delay, online, force, file } => {
                 let guard = if force { DiskGuard::default() } else { DiskGuard::for_export(&store_dir.dir, &file) };
                 export_to(&store_dir.dir, delay, online, &file, guard)
             }
-            Command::Import { store_dir, delay, force, file } => {
+            StoreAction::Import { store_dir, delay, force, file } => {
                 let guard = if force { DiskGuard::default() } else { DiskGuard::for_import(&store_dir.dir) };
                 import_from(&store_dir.dir, delay, &file, guard)
             }
-            Command::Verify { store_dir } => verify_in(&store_dir.dir),
+            StoreAction::Verify { store_dir } => verify_in(&store_dir.dir),
         };
         tokio::task::spawn_blocking(work).await?
     }

@@ -37,15 +37,15 @@ enum UserCommand {
     #[command(
         after_help = "Examples:\n  skylark user create alice\n  skylark user create alice --password-stdin < password.txt"
     )]
-    Create(Create),
+    Create(CreateUser),
     /// Change a user's password, type or status, and keep the rest.
     #[command(
         after_help = "Examples:\n  skylark user update alice --password-prompt\n  skylark user update alice --status disable"
     )]
-    Update(Update),
+    Update(UpdateUser),
     /// Delete a user with all permissions. Asks for confirmation.
     #[command(after_help = "Example:\n  skylark user delete alice")]
-    Delete(Delete),
+    Delete(DeleteUser),
     /// Allow or deny actions on resources, in addition to the user's current permissions.
     #[command(after_help = "Example:\n  skylark user grant alice --topic 'orders-*' --actions pub,sub")]
     Grant(Grant),
@@ -86,7 +86,7 @@ struct Password {
 }
 
 #[derive(Debug, Args)]
-struct Create {
+struct CreateUser {
     #[command(flatten)]
     password: Password,
     /// User type. A super user has all permissions.
@@ -97,7 +97,7 @@ struct Create {
 }
 
 #[derive(Debug, Args)]
-struct Update {
+struct UpdateUser {
     #[command(flatten)]
     password: Password,
     /// User type. A super user has all permissions.
@@ -111,7 +111,7 @@ struct Update {
 }
 
 #[derive(Debug, Args)]
-struct Delete {
+struct DeleteUser {
     #[command(flatten)]
     confirmation: Confirmation,
     #[command(flatten)]
@@ -176,13 +176,13 @@ impl User {
         match self.command {
             UserCommand::List(scope) => list(&scope).await,
             UserCommand::Describe(target) => target.describe().await,
-            UserCommand::Create(Create { password, kind, target }) => {
+            UserCommand::Create(CreateUser { password, kind, target }) => {
                 let password = Password { prompt: true, ..password }.read().await?;
                 let flags = [("password", password), ("userType", Some(user_type(kind)))];
                 target.print_change("Created", &target.run_command("createUser", flags).await?);
                 Ok(())
             }
-            UserCommand::Update(Update { password, kind, status, target }) => {
+            UserCommand::Update(UpdateUser { password, kind, status, target }) => {
                 if kind.as_deref() == Some("normal") || status.as_deref() == Some("disable") {
                     target.refuse_lockout(&target.scope.discover(&[], None).await?).await?;
                 }
@@ -389,7 +389,7 @@ fn print_user(user: &operator::User, brokers: &[String]) {
     table.print_section();
 }
 
-impl Delete {
+impl DeleteUser {
     async fn run(self) -> Result<(), CommandError> {
         let (Target { name, scope }, dry_run) = (&self.target, self.confirmation.dry_run);
         let cluster = scope.discover(&[], None).await?;

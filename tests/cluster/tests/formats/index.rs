@@ -8,7 +8,8 @@ use skylark_core::ids::LogPos;
 use skylark_core::record::{NewRecord, Record, sys_flag};
 use skylark_core::time::Unix;
 use skylark_store::index::{
-    EntryChecksum, IndexFile, IndexHeader, IndexLayout, IndexQuery, IndexResult, Key, RandomAccess, SearchEnd, keys,
+    EntryChecksum, IndexFile, IndexHeader, IndexKey, IndexLayout, IndexQuery, IndexResult, RandomAccess, SearchEnd,
+    keys,
 };
 
 use crate::golden;
@@ -83,7 +84,7 @@ fn find(file: &IndexFile<&MemoryFile>, query: &IndexQuery) -> Vec<LogPos> {
 }
 
 /// Generates the keys of `n` messages in log order. Most keys are unique.
-fn random_keys(random: &mut Random, n: u64, mut at: u64, mut time: i64) -> Vec<Key> {
+fn random_keys(random: &mut Random, n: u64, mut at: u64, mut time: i64) -> Vec<IndexKey> {
     let mut keys = Vec::new();
     for _ in 0..n {
         at += 100 + random.below(900);
@@ -91,7 +92,7 @@ fn random_keys(random: &mut Random, n: u64, mut at: u64, mut time: i64) -> Vec<K
         for _ in 0..=random.below(3) {
             let hash = random.below(1 << 31) as u32;
             let hash = if random.below(3) == 0 { hash % 5 } else { hash };
-            keys.push(Key { hash, at: LogPos(at), stored: Unix(time) });
+            keys.push(IndexKey { hash, at: LogPos(at), stored: Unix(time) });
         }
     }
     keys
@@ -106,7 +107,7 @@ fn golden_index_bytes_are_written_and_found() {
     let mut file = IndexFile::new(&memory, IndexLayout::APACHE, None);
     let hash = keys::hash("TopicA", "k1");
     assert_eq!(u64::from(hash), fields["keyHash"].as_u64().expect("number"));
-    let key = |at, stored| Key { hash, at: LogPos(at), stored: Unix(stored) };
+    let key = |at, stored| IndexKey { hash, at: LogPos(at), stored: Unix(stored) };
     assert_eq!(file.append(&[key(0x4000_0000, 1_700_000_000_123)]), Ok(1));
     assert_eq!(file.append(&[key(0x4000_0C68, 1_700_000_007_999)]), Ok(1));
     assert_eq!(IndexLayout::APACHE.size(), fields["fileSize"].as_u64().expect("number"));
@@ -201,12 +202,12 @@ fn first_entry_of_rolled_file_is_found_by_its_time() {
     let previous = IndexHeader { end: Unix(1_700_000_000_000), last: LogPos(5000), ..IndexHeader::after(None) };
     let mut file = IndexFile::new(&memory, SMALL, Some(&previous));
     let stored = Unix(1_700_003_600_000);
-    file.append(&[Key { hash: 7, at: LogPos(6000), stored }]).expect("the write succeeds");
+    file.append(&[IndexKey { hash: 7, at: LogPos(6000), stored }]).expect("the write succeeds");
     let entry = memory.contents(SMALL.size())[40 + 97 * 4 + 20..][..20].to_vec();
     assert_eq!(entry[12..16], 3600_i32.to_be_bytes());
     assert_eq!(find(&file, &IndexQuery { start: stored, end: stored, ..query_all(7) }), [LogPos(6000)]);
     assert_eq!((file.header().start, file.header().first), (stored, LogPos(6000)));
-    let key = |at, hash| Key { hash, at: LogPos(at), stored };
+    let key = |at, hash| IndexKey { hash, at: LogPos(at), stored };
     assert_eq!(file.last_message_keys(), Ok(1));
     file.append(&[key(6000, 8), key(7000, 7), key(7000, 7), key(7000, 8)]).expect("the write succeeds");
     assert_eq!(file.last_message_keys(), Ok(3));
@@ -362,7 +363,7 @@ fn record(at: LogPos, text: &str, flags: i32, body: usize) -> Vec<u8> {
     out
 }
 
-fn keys_in(bytes: &[u8], at: LogPos, segment: u64, complete: bool) -> (Vec<Key>, keys::ScanProgress) {
+fn keys_in(bytes: &[u8], at: LogPos, segment: u64, complete: bool) -> (Vec<IndexKey>, keys::ScanProgress) {
     let mut found = Vec::new();
     let progress = keys::scan_records(bytes, at, segment, complete, |record| keys::push(record, &mut found));
     (found, progress)

@@ -47,7 +47,7 @@ impl Change {
 
 /// The changes to one item since the copies last converged.
 #[derive(Debug, Default)]
-pub struct History {
+pub struct ItemHistory {
     /// Each broker's value at that time.
     pub converged: BTreeMap<usize, Value>,
     pub changes: Vec<Change>,
@@ -55,7 +55,7 @@ pub struct History {
     pub restored: Vec<(usize, Value)>,
 }
 
-impl History {
+impl ItemHistory {
     pub fn on_response(&mut self, time: u64, id: i32, is_success: bool) {
         let Some(at) = self.changes.iter().position(|change| change.id == id) else { return };
         if is_success {

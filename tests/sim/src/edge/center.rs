@@ -14,7 +14,7 @@ use skylark_core::wire::request::{Body, CatalogRequest, Namesrv, Request};
 use skylark_core::wire::sign;
 use skylark_core::wire::types::TopicConfig;
 
-use super::history::{Expiry, History};
+use super::history::{BrokerHistory, Expiry};
 use super::oracle::{Comparison, is_dead_letter};
 use super::topology::{self, EdgeNode, edge_node};
 use crate::node::{self, EPOCH, Machine};
@@ -46,7 +46,7 @@ pub enum Phase {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Change {
+pub struct CenterChange {
     pub goal: Goal,
     pub phase: Phase,
     /// The time since which the operator has found nothing to repeat, in microseconds.
@@ -79,7 +79,7 @@ impl World {
         };
         if is_possible && self.edges.change.is_none() {
             let stamp = EPOCH as u64 + self.time / 1000;
-            self.edges.change = Some(Change { goal, phase: Phase::ReadOnly, stable_since: self.time, stamp });
+            self.edges.change = Some(CenterChange { goal, phase: Phase::ReadOnly, stable_since: self.time, stamp });
             self.continue_change();
         }
     }
@@ -128,7 +128,7 @@ impl World {
     }
 
     /// Gives every broker the topic settings of the current phase. Returns whether all brokers already had them.
-    fn apply_topics(&mut self, change: &Change) -> bool {
+    fn apply_topics(&mut self, change: &CenterChange) -> bool {
         let leaving = self.brokers().filter(|broker| self.is_leaving(*broker));
         let names: Vec<_> = leaving.flat_map(|broker| self.names_of(broker)).map(|name| (name, change.stamp)).collect();
         let replaced = (REPLACED_BROKERS.to_owned(), format_replaced(&names));
@@ -254,7 +254,7 @@ impl World {
         let moved: BTreeSet<_> = copies.iter().map(|it| (it.number, it.topic.clone(), it.via.clone())).collect();
         let refused: BTreeSet<_> = copies.iter().filter(|it| is_dead_letter(&it.topic)).map(|it| it.number).collect();
         for broker in self.brokers() {
-            let History { records, lost, .. } = self.history(broker);
+            let BrokerHistory { records, lost, .. } = self.history(broker);
             let originals: Vec<_> =
                 records.extract_if(.., |it| moved.contains(&(it.number, it.topic.clone(), it.via.clone()))).collect();
             let dead: Vec<_> = records.extract_if(.., |it| refused.contains(&it.number)).collect();

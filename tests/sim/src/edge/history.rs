@@ -52,7 +52,7 @@ pub enum Expiry {
 
 /// The records of one broker.
 #[derive(Debug, Default)]
-pub struct History {
+pub struct BrokerHistory {
     /// The records that are in the log or that retention deleted, in log order.
     pub records: Vec<Stored>,
     /// The records that a fault removed from the log.
@@ -75,7 +75,7 @@ pub struct History {
     segment: u64,
 }
 
-impl History {
+impl BrokerHistory {
     pub(super) fn new(segment: u64) -> Self {
         Self { segment, ..Self::default() }
     }

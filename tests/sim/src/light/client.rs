@@ -55,7 +55,7 @@ struct Reader {
     due: Option<Instant>,
 }
 
-enum Purpose {
+enum LightPurpose {
     /// A pull of the reader with this index.
     Pull(usize),
     /// A send to a topic. `half` is the number of a transactional message that the client resolves itself.
@@ -71,7 +71,7 @@ enum Purpose {
 struct Pending {
     link: usize,
     deadline: Instant,
-    purpose: Purpose,
+    purpose: LightPurpose,
 }
 
 /// Sends to light queues, and reads them by offset and through lite consumer groups.
@@ -146,19 +146,19 @@ impl LightClient {
                 batch::write(&BatchEntry { flag: 0, body: &message.body, properties }, &mut body);
             }
             let send = Request::Send(SendMessage { body: &body, ..request });
-            return self.request(now, link, &send, Purpose::Send { topic, half: None });
+            return self.request(now, link, &send, LightPurpose::Send { topic, half: None });
         }
         for message in messages {
             let (number, properties) = (message.number, &encode_properties(message, flags));
             let send = Request::Send(SendMessage { properties, body: &message.body, ..request });
             let half = (flags.is_transactional() && !(awaits_checks && number % 3 == 0)).then_some(number);
-            self.request(now, link, &send, Purpose::Send { topic, half });
+            self.request(now, link, &send, LightPurpose::Send { topic, half });
         }
     }
 
     pub(super) fn delete_topic(&mut self, now: Now, node: usize, topic: &str) {
         if let Some(link) = self.link_to(node) {
-            self.request(now, link, &Request::Admin(Admin::DeleteTopic { topic }), Purpose::Other);
+            self.request(now, link, &Request::Admin(Admin::DeleteTopic { topic }), LightPurpose::Other);
         }
     }
 
@@ -184,7 +184,7 @@ impl LightClient {
     }
 
     /// Sends a request, or drops it if the link has no connection.
-    fn request(&mut self, now: Now, link: usize, request: &Request<'_>, purpose: Purpose) {
+    fn request(&mut self, now: Now, link: usize, request: &Request<'_>, purpose: LightPurpose) {
         let Some(conn) = self.links[link].conn else { return };
         let mut frame = Vec::new();
         encode::request(request, RequestId(self.next_id), false, &mut frame);
@@ -217,7 +217,7 @@ impl LightClient {
         };
         reader.due = None;
         let link = reader.link;
-        self.request(now, link, &Request::Pull(pull), Purpose::Pull(index));
+        self.request(now, link, &Request::Pull(pull), LightPurpose::Pull(index));
     }
 
     fn on_pulled(&mut self, now: Now, index: usize, response: &Response<'_>) {
@@ -254,7 +254,7 @@ impl LightClient {
             filter_type: "SINGLE_TAG".into(),
             attributes,
         };
-        self.request(now, link, &Request::UpdateTopic { config }, Purpose::Other);
+        self.request(now, link, &Request::UpdateTopic { config }, LightPurpose::Other);
     }
 
     fn end_transaction(&mut self, conn: ConnId, number: u64, response: &Response<'_>) {
@@ -313,9 +313,9 @@ impl machine::Machine for LightClient {
         (self.links[link].conn, self.links[link].dial_at) = (None, due);
         for (_, pending) in self.pending.extract_if(.., |_, pending| pending.link == link) {
             match pending.purpose {
-                Purpose::Pull(reader) => self.readers[reader].due = due,
-                Purpose::Pop(consumer) | Purpose::Subscribe(consumer) => self.consumers[consumer].due = due,
-                Purpose::Send { .. } | Purpose::Other => {}
+                LightPurpose::Pull(reader) => self.readers[reader].due = due,
+                LightPurpose::Pop(consumer) | LightPurpose::Subscribe(consumer) => self.consumers[consumer].due = due,
+                LightPurpose::Send { .. } | LightPurpose::Other => {}
             }
         }
     }
@@ -323,16 +323,16 @@ impl machine::Machine for LightClient {
     fn handle_response(&mut self, now: Now, conn: ConnId, id: RequestId, response: &Response<'_>) {
         let Some(Pending { link, purpose, .. }) = self.pending.remove(&id.0) else { return };
         match purpose {
-            Purpose::Pull(reader) => self.on_pulled(now, reader, response),
-            Purpose::Pop(consumer) => self.on_popped(now, consumer, response),
-            Purpose::Subscribe(consumer) => self.on_subscribed(now, consumer, response),
-            Purpose::Send { topic, .. } if response.code == Code::TOPIC_NOT_EXIST => {
+            LightPurpose::Pull(reader) => self.on_pulled(now, reader, response),
+            LightPurpose::Pop(consumer) => self.on_popped(now, consumer, response),
+            LightPurpose::Subscribe(consumer) => self.on_subscribed(now, consumer, response),
+            LightPurpose::Send { topic, .. } if response.code == Code::TOPIC_NOT_EXIST => {
                 self.create_topic(now, link, topic);
             }
-            Purpose::Send { half: Some(number), .. } if response.is_success() => {
+            LightPurpose::Send { half: Some(number), .. } if response.is_success() => {
                 self.end_transaction(conn, number, response);
             }
-            Purpose::Send { .. } | Purpose::Other => {}
+            LightPurpose::Send { .. } | LightPurpose::Other => {}
         }
     }
 

@@ -33,9 +33,9 @@ pub struct Replica {
 pub(super) struct Light {
     brokers: BTreeMap<usize, LightBroker>,
     /// The messages that a broker has received, by number.
-    messages: BTreeMap<u64, Message>,
+    messages: BTreeMap<u64, LightMessage>,
     /// The requests that await a response, by id.
-    pending: BTreeMap<i32, Pending>,
+    pending: BTreeMap<i32, LightRequest>,
     is_auditing: bool,
     /// The times at which all clocks advanced by days.
     day_jumps: Vec<u64>,
@@ -87,7 +87,7 @@ struct Entry {
 }
 
 #[derive(Debug)]
-struct Message {
+struct LightMessage {
     broker: usize,
     /// Indexes into [`QUEUES`].
     queues: Vec<usize>,
@@ -98,7 +98,7 @@ struct Message {
 }
 
 #[derive(Debug)]
-enum Pending {
+enum LightRequest {
     Send(Vec<u64>),
     Pull { queue: usize, from: u64 },
     Deletion { received_at: u64 },
@@ -152,7 +152,7 @@ impl Light {
             let is_deferred = [properties::DELAY, properties::TIMER_DELAY_SEC, "TRAN_MSG"].map(get) != [None; 3];
             let number = body.first_chunk().map_or(0, |number| u64::from_be_bytes(*number));
             self.messages
-                .insert(number, Message { broker, queues, received_at: time, is_deferred, acked_position: None });
+                .insert(number, LightMessage { broker, queues, received_at: time, is_deferred, acked_position: None });
             numbers.push(number);
         }
         numbers
@@ -192,10 +192,10 @@ impl Oracle {
     /// the replica applies backpressure.
     pub fn on_light_request(&mut self, time: u64, broker: usize, id: i32, request: &Request<'_>) {
         let pending = match request {
-            Request::Send(send) => Pending::Send(self.light.on_send(time, broker, send)),
+            Request::Send(send) => LightRequest::Send(self.light.on_send(time, broker, send)),
             Request::Pull(pull) => {
                 let Some(queue) = queue_index(pull.topic) else { return };
-                Pending::Pull { queue, from: pull.offset as u64 }
+                LightRequest::Pull { queue, from: pull.offset as u64 }
             }
             Request::Pop(Pop::Ack { queue, offset, lite: Some(name), .. }) => {
                 let Some(queue) = queue_index(&LiteTopic { parent: queue.topic, name }.queue()) else { return };
@@ -204,7 +204,7 @@ impl Oracle {
             Request::Admin(Admin::DeleteTopic { topic }) => {
                 self.forget_retentions(broker, &|name, _| name == *topic);
                 self.light.broker(broker).deletion_received_at = Some(time);
-                Pending::Deletion { received_at: time }
+                LightRequest::Deletion { received_at: time }
             }
             _ => return,
         };
@@ -213,7 +213,7 @@ impl Oracle {
 
     /// Records that a broker acked a send, and stored its messages at `positions`.
     pub fn on_light_ack(&mut self, time: u64, broker: usize, id: i32, positions: &[LogPos]) -> CheckResult {
-        let Some(Pending::Send(numbers)) = self.light.pending.remove(&id) else { return Ok(()) };
+        let Some(LightRequest::Send(numbers)) = self.light.pending.remove(&id) else { return Ok(()) };
         self.coverage.hit_if(numbers.len() > 1, "batch acked in light queues");
         let Light { brokers, messages, .. } = &mut self.light;
         for (number, position) in numbers.into_iter().zip(positions) {
@@ -228,14 +228,14 @@ impl Oracle {
 
     /// Records that a request without a result has succeeded.
     pub fn on_light_request_done(&mut self, broker: usize, id: i32) {
-        if let Some(Pending::Deletion { received_at }) = self.light.pending.remove(&id) {
+        if let Some(LightRequest::Deletion { received_at }) = self.light.pending.remove(&id) {
             self.light.broker(broker).confirmed_deletion_at = Some(received_at);
         }
     }
 
     /// Returns the queue and the offset that pull `id` asked for.
     pub fn take_light_pull(&mut self, id: i32) -> Option<(usize, u64)> {
-        let Pending::Pull { queue, from } = self.light.pending.remove(&id)? else { return None };
+        let LightRequest::Pull { queue, from } = self.light.pending.remove(&id)? else { return None };
         Some((queue, from))
     }
 
@@ -336,7 +336,7 @@ impl Oracle {
     }
 
     /// Returns whether a message is deferred, and the final check must find it in its queues.
-    fn is_due(&self, number: u64, message: &Message) -> bool {
+    fn is_due(&self, number: u64, message: &LightMessage) -> bool {
         let Some(position) = message.acked_position.filter(|_| message.is_deferred) else { return false };
         let model = &self.light.brokers[&message.broker];
         let may_be_removed = |queue: &usize| match parent_of(*queue) {

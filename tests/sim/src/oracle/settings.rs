@@ -22,13 +22,13 @@ pub enum Setting {
 #[derive(Debug, Default)]
 pub(super) struct Settings {
     /// The changes by Raft group and setting, oldest first.
-    history: BTreeMap<(usize, Setting), Vec<Change>>,
+    history: BTreeMap<(usize, Setting), Vec<SettingChange>>,
     /// The Raft groups whose settings must still be read back, with the earliest valid start time of that read.
     unverified: BTreeMap<usize, u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Change {
+struct SettingChange {
     value: u64,
     sent_at: u64,
     acked_at: Option<u64>,
@@ -37,9 +37,9 @@ struct Change {
 impl Oracle {
     /// Records an admin request. Returns its index for [`Oracle::on_change_acked`].
     pub fn on_change_sent(&mut self, time: u64, broker: usize, setting: Setting, value: u64) -> usize {
-        let initial = Change { value: 0, sent_at: 0, acked_at: Some(0) };
+        let initial = SettingChange { value: 0, sent_at: 0, acked_at: Some(0) };
         let changes = self.settings.history.entry((broker, setting)).or_insert_with(|| vec![initial]);
-        changes.push(Change { value, sent_at: time, acked_at: None });
+        changes.push(SettingChange { value, sent_at: time, acked_at: None });
         changes.len() - 1
     }
 
@@ -50,7 +50,7 @@ impl Oracle {
     /// Checks the `value` that a leader returned for a read that began at `since`.
     pub fn check_setting(&mut self, broker: usize, setting: Setting, value: u64, since: u64) -> CheckResult {
         let Some(changes) = self.settings.history.get(&(broker, setting)) else { return Ok(()) };
-        let is_acked_before = |change: &Change, time: u64| change.acked_at.is_some_and(|at| at < time);
+        let is_acked_before = |change: &SettingChange, time: u64| change.acked_at.is_some_and(|at| at < time);
         let Some(latest) = changes[1..].iter().rfind(|change| is_acked_before(change, since)) else { return Ok(()) };
         self.coverage.hit(if latest.value == 0 { "deleted user verified" } else { "admin change verified" });
         if changes.iter().any(|change| change.value == value && !is_acked_before(change, latest.sent_at)) {

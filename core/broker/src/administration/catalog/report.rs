@@ -44,11 +44,10 @@ impl<S: Store> Broker<S> {
         }
         self.catalog_context().collect_changed_keys();
         // On a Raft leader, a setting takes effect only once it is committed.
-        if !self.catalog.unchecked.is_empty() && self.local().is_current_master() && self.local().is_catalog_committed()
-        {
-            if self.catalog_context().compare_changed_keys() {
-                self.adopt_own_report();
-            }
+        let local = self.local();
+        let is_due = !self.catalog.unchecked.is_empty() && local.is_current_master() && local.is_catalog_committed();
+        if is_due && self.catalog_context().compare_changed_keys() {
+            self.adopt_own_report();
         }
     }
 

@@ -18,7 +18,7 @@ use core::ops::Range;
 use super::batch::{PopResponse, pop_reply};
 use super::lease;
 use super::scan::{PullBatch, ScanLimits};
-use super::sharing::Share;
+use super::sharing::FilteredScan;
 use crate::commit::IfUnsaved;
 use crate::state::clients::filter::Filter;
 use crate::state::clients::quotas::QuotaKey;
@@ -261,13 +261,14 @@ impl<S: Store> Broker<S> {
             // pop in turn.
             self.check_commit_delay()?;
         }
-        let Share { mut scanned, unclaimed, is_stopped } = match self.scan_share(pop, group_queue, key, start, limits) {
-            Ok(share) => share,
-            Err(missing) => {
-                batch.missing = Some(missing);
-                return Ok(());
-            }
-        };
+        let FilteredScan { mut scanned, unclaimed, is_stopped } =
+            match self.scan_share(pop, group_queue, key, start, limits) {
+                Ok(share) => share,
+                Err(missing) => {
+                    batch.missing = Some(missing);
+                    return Ok(());
+                }
+            };
         self.log.record_corruption(core::mem::take(&mut scanned.corrupt));
         let messages = self.select_messages(now, pop, key, group_queue, &mut scanned);
         let next = scanned.next as i64;

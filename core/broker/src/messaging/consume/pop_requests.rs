@@ -2,7 +2,7 @@
 
 use super::batch::{ORDERLY_REVIVE_QUEUE, pop_reply};
 use super::lease;
-use super::receipt::{Change, Receipt, Source};
+use super::receipt::{Receipt, ReceiptSource, VisibilityChange};
 use crate::state::clients::filter::{Filter, FilterText};
 use crate::state::failure::Terms;
 use crate::state::parked::pops::{HeldPop, PopKind, PopStart, Protocol};
@@ -186,11 +186,15 @@ impl<S: Store> Broker<S> {
         let (terms, invisible_ms) = lease::grant(now, call.conn, lease_ms, self.validate_invisible_time(invisible_ms)?);
         let (receipt, failure) =
             (self.parse_receipt(group, queue, lite, handle, offset)?, Cause::parse_report(failure));
-        let change =
-            Change { invisible_ms, suspend: suspend == Some(true), failure, replaces_receipt: lease_ms.is_none() };
+        let change = VisibilityChange {
+            invisible_ms,
+            suspend: suspend == Some(true),
+            failure,
+            replaces_receipt: lease_ms.is_none(),
+        };
         let popped = self.change_delivery(now, &receipt, change).ok_or_else(|| receipt.stale())?;
         let mut is_start = false;
-        if let Source::Queue(queue) = &receipt.source {
+        if let ReceiptSource::Queue(queue) = &receipt.source {
             let (is_shared, is_started) = (terms.is_shared && alone != Some(true), alone == Some(false));
             let terms = Terms { is_shared, is_started, limit: max_retries, ..terms };
             let mark = self.tables.offsets.in_flight_message(queue, offset).map(|message| message.redeliveries);

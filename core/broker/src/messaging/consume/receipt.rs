@@ -17,7 +17,7 @@ use skylark_store::Store;
 
 /// A consumer group and the queue that it received a message from.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Source {
+pub(super) enum ReceiptSource {
     Queue(GroupQueue),
     Lite(GroupTopic),
 }
@@ -27,15 +27,15 @@ pub(super) enum Source {
 pub(super) struct Receipt {
     pub offset: i64,
     pub popped_at: Unix,
-    pub source: Source,
+    pub source: ReceiptSource,
 }
 
 impl Receipt {
     /// Returns the refusal for a delivery that is no longer in flight.
     pub fn stale(&self) -> Refusal {
         let queue = match &self.source {
-            Source::Queue((_, topic, id)) => format!("queue {id} of topic [{}]", topic.escape_debug()),
-            Source::Lite((_, queue)) => format!("lite topic [{}]", queue.escape_debug()),
+            ReceiptSource::Queue((_, topic, id)) => format!("queue {id} of topic [{}]", topic.escape_debug()),
+            ReceiptSource::Lite((_, queue)) => format!("lite topic [{}]", queue.escape_debug()),
         };
         let reason = format!(
             "the receipt handle for offset {} in {queue} is no longer valid: the message was already acknowledged, or its invisible time expired",
@@ -47,7 +47,7 @@ impl Receipt {
 
 /// A change of a message's invisible time.
 #[derive(Clone, Copy)]
-pub(crate) struct Change<'a> {
+pub(crate) struct VisibilityChange<'a> {
     pub invisible_ms: u64,
     /// Whether the delivery does not count as an attempt.
     pub suspend: bool,
@@ -65,19 +65,19 @@ impl<S: Store> Broker<S> {
         queue: QueueRef<'_>,
         is_retry: bool,
         lite: Option<&str>,
-    ) -> Source {
+    ) -> ReceiptSource {
         if let Some(name) = lite {
-            return Source::Lite((group.into(), LiteTopic { parent: queue.topic, name }.queue().into()));
+            return ReceiptSource::Lite((group.into(), LiteTopic { parent: queue.topic, name }.queue().into()));
         }
         let topic = if is_retry { self.pop_retry_topic(group, queue.topic) } else { queue.topic.into() };
-        Source::Queue((group.into(), topic, queue.queue_id.cast_unsigned()))
+        ReceiptSource::Queue((group.into(), topic, queue.queue_id.cast_unsigned()))
     }
 
     /// Acknowledges a message. Returns `false` if the delivery is not in flight.
     pub(super) fn ack_delivery(&mut self, now: Now, receipt: &Receipt) -> bool {
         match &receipt.source {
-            Source::Queue(queue) => self.ack_popped(now, queue, receipt.offset, receipt.popped_at),
-            Source::Lite(key) => self.ack_leased(key, receipt.offset, receipt.popped_at),
+            ReceiptSource::Queue(queue) => self.ack_popped(now, queue, receipt.offset, receipt.popped_at),
+            ReceiptSource::Lite(key) => self.ack_leased(key, receipt.offset, receipt.popped_at),
         }
     }
 
@@ -86,7 +86,7 @@ impl<S: Store> Broker<S> {
         &mut self,
         (group, topic): (&str, &str),
         mut failure: Option<Arc<Failure>>,
-        change: Change<'_>,
+        change: VisibilityChange<'_>,
     ) -> Option<Arc<Failure>> {
         let was_reported = failure.as_ref().is_some_and(|it| it.cause.is_reported());
         Failure::update(&mut failure, change.failure, &self.error_slots);
@@ -98,11 +98,16 @@ impl<S: Store> Broker<S> {
 
     /// Changes the invisible time of a message. Returns the pop time of its receipt from now on, or `None` if the delivery
     /// is not in flight.
-    pub(super) fn change_delivery(&mut self, now: Now, receipt: &Receipt, change: Change<'_>) -> Option<Unix> {
+    pub(super) fn change_delivery(
+        &mut self,
+        now: Now,
+        receipt: &Receipt,
+        change: VisibilityChange<'_>,
+    ) -> Option<Unix> {
         let Receipt { offset, popped_at, .. } = *receipt;
         let queue = match &receipt.source {
-            Source::Queue(queue) => queue,
-            Source::Lite(key) => return self.change_leased(key, offset, popped_at, change).then_some(popped_at),
+            ReceiptSource::Queue(queue) => queue,
+            ReceiptSource::Lite(key) => return self.change_leased(key, offset, popped_at, change).then_some(popped_at),
         };
         let (offsets, until) = (&mut self.tables.offsets, now.mono.plus_ms(change.invisible_ms));
         let new = if change.replaces_receipt { now.wall } else { popped_at };

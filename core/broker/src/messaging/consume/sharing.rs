@@ -29,7 +29,7 @@ const MAX_UNCLAIMED_SCAN: usize = 800;
 pub(super) const RECHECK_MS: u64 = 60_000;
 
 /// The outcome of a scan for one filter.
-pub(super) struct Share<L> {
+pub(super) struct FilteredScan<L> {
     /// The messages that the filter wants.
     pub scanned: PullBatch<L>,
     /// The offsets that the scan has passed over for other filters.
@@ -72,7 +72,7 @@ impl<S: Store> Broker<S> {
         key: TopicKey,
         from: i64,
         limits: ScanLimits,
-    ) -> Result<Share<S::LogSlice>, CacheMiss> {
+    ) -> Result<FilteredScan<S::LogSlice>, CacheMiss> {
         let own = self.shared_selector(pop);
         let wide = ScanLimits { messages: limits.messages.max(MIN_SCAN), ..limits };
         let (scan_limits, filter) = if own.is_some() { (wide, &Filter::All) } else { (limits, &pop.filter) };
@@ -80,7 +80,7 @@ impl<S: Store> Broker<S> {
         if pop.retry == Some(key) {
             scanned.slices.retain(|slice| !self.is_foreign_retry(pop.topic, slice.as_ref()));
         }
-        let Some(own) = own else { return Ok(Share { scanned, unclaimed: Vec::new(), is_stopped: false }) };
+        let Some(own) = own else { return Ok(FilteredScan { scanned, unclaimed: Vec::new(), is_stopped: false }) };
         let topic = self.log.queues().topic_name(pop.topic);
         let (readers, keeps_all) = (self.clients.readers.get(&pop.group, topic), keeps_unmatched(pop, topic));
         let declared = declared_tags(self.tables.groups.get(&pop.group));
@@ -103,7 +103,7 @@ impl<S: Store> Broker<S> {
             }
             unclaimed.extend(is_wanted.then_some(offset));
         }
-        Ok(Share { scanned, unclaimed, is_stopped })
+        Ok(FilteredScan { scanned, unclaimed, is_stopped })
     }
 
     /// Returns whether a record in the pop retry topic of `topic` belongs to another group, or to a deleted topic of that

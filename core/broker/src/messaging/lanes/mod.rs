@@ -15,7 +15,7 @@ mod renew;
 mod renewal;
 mod writers;
 
-use renewal::Renewal;
+use renewal::LaneRenewal;
 use writers::Writers;
 
 use skylark_core::time::Instant;
@@ -24,7 +24,7 @@ use skylark_core::time::Instant;
 #[derive(Debug, Default)]
 pub struct Lanes {
     writers: Writers,
-    renewal: Renewal,
+    renewal: LaneRenewal,
 }
 
 impl Lanes {
@@ -36,7 +36,7 @@ impl Lanes {
     #[cfg(feature = "raft")]
     pub fn on_leadership_lost(&mut self) {
         self.writers.close_all();
-        self.renewal = Renewal::default();
+        self.renewal = LaneRenewal::default();
     }
 
     /// Returns the time at which background work continues, if any is in progress.

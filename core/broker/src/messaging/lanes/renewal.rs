@@ -22,7 +22,7 @@ pub struct Marker {
 }
 
 #[derive(Debug, Default)]
-pub struct Renewal {
+pub struct LaneRenewal {
     /// The earliest start of the next scan over all lanes.
     pub scan_at: Instant,
     /// The position of the scan in progress.
@@ -47,7 +47,7 @@ pub struct Renewal {
     pub deadline: Option<Instant>,
 }
 
-impl Renewal {
+impl LaneRenewal {
     pub fn is_idle(&self) -> bool {
         self.cursor.is_none() && self.due.is_empty() && self.ready.is_empty()
     }

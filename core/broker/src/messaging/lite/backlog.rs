@@ -38,7 +38,7 @@ pub struct LiteProgress {
 }
 
 /// An offset reset of a lite group whose target offsets are being looked up.
-struct PendingReset {
+struct PendingLiteReset {
     call: Call,
     group: Name,
     /// The parent topic, or one of its light queues.
@@ -357,7 +357,7 @@ impl<S: Store> Broker<S> {
             self.existing_topic(topic)?;
             self.tables.offsets.light.backlog(group, topic).into_iter().flat_map(Backlog::queues).cloned().collect()
         };
-        self.run_lite_reset(PendingReset {
+        self.run_lite_reset(PendingLiteReset {
             call,
             group: group.into(),
             topic: topic.into(),
@@ -367,7 +367,7 @@ impl<S: Store> Broker<S> {
         })
     }
 
-    fn run_lite_reset(&mut self, mut reset: PendingReset) -> HandlerResult<S::LogSlice> {
+    fn run_lite_reset(&mut self, mut reset: PendingLiteReset) -> HandlerResult<S::LogSlice> {
         while let Some(queue) = reset.queues.get(reset.offsets.len()) {
             let offset = match self.log.light_state(queue) {
                 None => Ok(0),
@@ -387,7 +387,7 @@ impl<S: Store> Broker<S> {
         if self.is_slave() {
             return Err(not_master());
         }
-        let PendingReset { call, group, topic, queues, offsets, .. } = &reset;
+        let PendingLiteReset { call, group, topic, queues, offsets, .. } = &reset;
         for (queue, offset) in queues.iter().zip(offsets) {
             if self.log.light_state(queue).is_some() {
                 self.lite.leases.take(&(group.clone(), queue.clone()));

@@ -34,7 +34,7 @@ pub struct Unacked {
 
 /// A popped batch.
 #[derive(Debug)]
-pub struct Lease {
+pub struct LiteLease {
     /// The client that popped the batch, and the connection that it used. `None` once the client has lost the batch.
     pub holder: Option<(MemberId, ConnId)>,
     /// The time of the pop, which every receipt handle of the batch carries.
@@ -48,7 +48,7 @@ pub struct Lease {
     pub failure: Option<Arc<Failure>>,
 }
 
-impl Lease {
+impl LiteLease {
     /// Returns the offset to commit.
     pub fn committed(&self) -> QueueOffset {
         self.messages.first().map_or(self.next, |message| message.offset)
@@ -82,7 +82,7 @@ impl Lease {
 /// All leases. There is at most one per committed offset.
 #[derive(Debug, Default)]
 pub struct Leases {
-    table: OrdMap<GroupTopic, Lease>,
+    table: OrdMap<GroupTopic, LiteLease>,
     deadlines: OrdSet<(Instant, GroupTopic)>,
     by_member: Index<MemberId, GroupTopic>,
     by_conn: Index<ConnId, GroupTopic>,
@@ -92,7 +92,7 @@ pub struct Leases {
 }
 
 impl Leases {
-    pub fn get(&self, key: &GroupTopic) -> Option<&Lease> {
+    pub fn get(&self, key: &GroupTopic) -> Option<&LiteLease> {
         self.table.get(key)
     }
 
@@ -107,7 +107,7 @@ impl Leases {
     }
 
     /// Stores a lease in place of the previous one. A lease without messages only removes the previous one.
-    pub fn put(&mut self, key: GroupTopic, lease: Lease) {
+    pub fn put(&mut self, key: GroupTopic, lease: LiteLease) {
         self.take(&key);
         if lease.messages.is_empty() {
             return;
@@ -123,7 +123,7 @@ impl Leases {
     }
 
     /// Removes and returns a lease.
-    pub fn take(&mut self, key: &GroupTopic) -> Option<Lease> {
+    pub fn take(&mut self, key: &GroupTopic) -> Option<LiteLease> {
         let lease = self.table.remove(key)?;
         if let Some(at) = lease.deadline() {
             self.deadlines.remove(&(at, key.clone()));

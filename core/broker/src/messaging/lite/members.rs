@@ -50,7 +50,7 @@ pub struct MemberKey {
 
 /// A client of a lite group.
 #[derive(Debug)]
-pub struct Member {
+pub struct LiteMember {
     pub key: MemberKey,
     /// The connection of the latest subscription change. The client is removed when it closes.
     pub conn: ConnId,
@@ -67,7 +67,7 @@ pub struct Member {
 
 /// A lite group.
 #[derive(Debug)]
-pub struct Group {
+pub struct LiteGroup {
     pub settings: LiteSettings,
     pub members: OrdSet<MemberId>,
     /// The candidates of a wildcard group.
@@ -86,10 +86,10 @@ struct Subscribers {
 /// All lite groups and their clients.
 #[derive(Debug, Default)]
 pub struct Members {
-    groups: OrdMap<Name, Group>,
+    groups: OrdMap<Name, LiteGroup>,
     /// The wildcard groups of each parent topic.
     wildcards: Index<String, Name>,
-    by_id: OrdMap<MemberId, Member>,
+    by_id: OrdMap<MemberId, LiteMember>,
     ids: OrdMap<MemberKey, MemberId>,
     by_conn: Index<ConnId, MemberId>,
     /// Subscribers by light queue and group.
@@ -101,15 +101,15 @@ pub struct Members {
 }
 
 impl Members {
-    pub fn groups(&self) -> impl Iterator<Item = (&Name, &Group)> {
+    pub fn groups(&self) -> impl Iterator<Item = (&Name, &LiteGroup)> {
         self.groups.iter()
     }
 
-    pub fn group(&self, name: &str) -> Option<&Group> {
+    pub fn group(&self, name: &str) -> Option<&LiteGroup> {
         self.groups.get(name)
     }
 
-    pub fn group_mut(&mut self, name: &str) -> Option<&mut Group> {
+    pub fn group_mut(&mut self, name: &str) -> Option<&mut LiteGroup> {
         self.groups.get_mut(name)
     }
 
@@ -122,7 +122,8 @@ impl Members {
         if settings.model == Model::Wildcard {
             self.wildcards.insert(settings.parent.clone(), name.clone());
         }
-        self.groups.insert(name, Group { settings, members: OrdSet::new(), candidates: Fifo::default(), untracked: 0 });
+        self.groups
+            .insert(name, LiteGroup { settings, members: OrdSet::new(), candidates: Fifo::default(), untracked: 0 });
     }
 
     /// Removes a group whose clients have been removed.
@@ -148,11 +149,11 @@ impl Members {
         subscribers.into_iter().flat_map(|subscribers| subscribers.all.iter().copied())
     }
 
-    pub fn get(&self, id: MemberId) -> Option<&Member> {
+    pub fn get(&self, id: MemberId) -> Option<&LiteMember> {
         self.by_id.get(&id)
     }
 
-    pub fn get_mut(&mut self, id: MemberId) -> Option<&mut Member> {
+    pub fn get_mut(&mut self, id: MemberId) -> Option<&mut LiteMember> {
         self.by_id.get_mut(&id)
     }
 
@@ -161,13 +162,13 @@ impl Members {
     }
 
     /// Returns a client with the given client id, whichever principal it belongs to.
-    pub fn find_any(&self, group: &str, client: &str) -> Option<&Member> {
+    pub fn find_any(&self, group: &str, client: &str) -> Option<&LiteMember> {
         let first = MemberKey { group: group.into(), client: client.into(), owner: Owner::Anonymous };
         let (key, id) = self.ids.range(first..).next()?;
         self.get(*id).filter(|_| (&*key.group, &*key.client) == (group, client))
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (MemberId, &Member)> {
+    pub fn iter(&self) -> impl Iterator<Item = (MemberId, &LiteMember)> {
         self.by_id.iter().map(|(id, member)| (*id, member))
     }
 
@@ -201,7 +202,7 @@ impl Members {
             if let Some(group) = self.groups.get_mut(&key.group) {
                 group.members.insert(id);
             }
-            let member = Member {
+            let member = LiteMember {
                 key,
                 conn,
                 queues: OrdSet::new(),

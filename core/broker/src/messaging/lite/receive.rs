@@ -6,12 +6,12 @@
 use alloc::sync::Arc;
 
 use super::held_pops::{LitePop, Recipient};
-use super::leases::{GroupTopic, Lease, Unacked};
+use super::leases::{GroupTopic, LiteLease, Unacked};
 use super::members::{MemberId, MemberKey, Owner};
 use super::subscribe::check_lite_name;
 use crate::messaging::consume::batch::PopResponse;
 use crate::messaging::consume::pop_requests::{MAX_HOLD_MS, check_pop_limits};
-use crate::messaging::consume::receipt::Change;
+use crate::messaging::consume::receipt::VisibilityChange;
 use crate::messaging::consume::scan::ScanLimits;
 use crate::state::clients::filter::Filter;
 use crate::state::clients::quotas::QuotaKey;
@@ -287,7 +287,7 @@ impl<S: Store> Broker<S> {
         batch.queues.extend((!messages.is_empty()).then(|| queue.clone()));
         let holder = Some((pop.member, pop.call.conn));
         let failure = self.lite.members.get(pop.member).map(|member| Arc::new(Failure::expired(&member.key.client)));
-        let lease = Lease { holder, popped_at: now.wall, messages, next: scanned.next, is_expired: false, failure };
+        let lease = LiteLease { holder, popped_at: now.wall, messages, next: scanned.next, is_expired: false, failure };
         let committed = lease.committed();
         self.lite.leases.put(key.clone(), lease);
         self.set_light_offset(group, queue, committed);
@@ -360,7 +360,13 @@ impl<S: Store> Broker<S> {
 
     /// Changes the invisible time of a message. A suspension also covers the later messages of the batch, which must
     /// not be delivered before it. Returns `false` if the message is not in flight under this pop time.
-    pub(crate) fn change_leased(&mut self, key: &GroupTopic, offset: i64, popped_at: Unix, change: Change<'_>) -> bool {
+    pub(crate) fn change_leased(
+        &mut self,
+        key: &GroupTopic,
+        offset: i64,
+        popped_at: Unix,
+        change: VisibilityChange<'_>,
+    ) -> bool {
         let Some((mut lease, index)) = self.take_lease(key, popped_at, offset) else { return false };
         for message in lease.messages.iter_mut().skip(index).take(if change.suspend { usize::MAX } else { 1 }) {
             (message.until, message.is_suspended) = (self.now.mono.plus_ms(change.invisible_ms), change.suspend);
@@ -380,7 +386,7 @@ impl<S: Store> Broker<S> {
     }
 
     /// Removes and returns the lease that a receipt handle belongs to, with the index of the handle's message.
-    fn take_lease(&mut self, key: &GroupTopic, popped_at: Unix, offset: i64) -> Option<(Lease, usize)> {
+    fn take_lease(&mut self, key: &GroupTopic, popped_at: Unix, offset: i64) -> Option<(LiteLease, usize)> {
         let lease = self.lite.leases.get(key).filter(|lease| lease.popped_at == popped_at)?;
         let index = lease.messages.iter().position(|message| message.offset as i64 == offset)?;
         Some((self.lite.leases.take(key)?, index))

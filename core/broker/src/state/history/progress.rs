@@ -39,7 +39,7 @@ struct Pair {
 }
 
 #[derive(Debug, Default)]
-struct Group {
+struct GroupProgress {
     lag: u64,
     /// Number of messages consumed in this interval.
     consumed: u64,
@@ -49,7 +49,7 @@ struct Group {
 /// The measured state of all consumer groups.
 #[derive(Debug, Default)]
 pub struct Progress {
-    groups: OrdMap<Arc<str>, Group>,
+    groups: OrdMap<Arc<str>, GroupProgress>,
     /// The number of the interval in progress.
     interval: u64,
     /// The number of the first interval in which progress counts again after a catch-up.
@@ -63,7 +63,7 @@ impl Progress {
     /// queue with a committed offset. `delivered` is the number of messages that this broker has delivered to the pair.
     pub fn update(&mut self, group: &str, topic: &str, lag: u64, positions: &[(u32, u64, u64)], delivered: u64) {
         self.unchanged = None;
-        let (_, group) = self.groups.get_or_insert_entry(group, || (group.into(), Group::default()));
+        let (_, group) = self.groups.get_or_insert_entry(group, || (group.into(), GroupProgress::default()));
         let (_, pair) = group.topics.get_or_insert_entry(topic, || (topic.into(), Pair::default()));
         let (mut consumed, mut first_commits) = (0, 0);
         for (id, position, min) in positions {

@@ -9,7 +9,7 @@ use skylark_core::prelude::*;
 use skylark_core::record::NewRecord;
 use skylark_core::record::properties::SystemProperties;
 use skylark_core::time::Instant;
-use skylark_store::index::{Key, PendingKeys, keys};
+use skylark_store::index::{IndexKey, PendingKeys, keys};
 use skylark_store::{Store, StoreError, StoreRequest};
 
 /// Delay before new messages are indexed, and before a failed update is retried, in ms.
@@ -31,7 +31,7 @@ pub struct IndexState {
     due: Option<Instant>,
     failed: bool,
     /// The buffered index keys of all messages at or after log position `from`.
-    pending_keys: Vec<Key>,
+    pending_keys: Vec<IndexKey>,
     from: Option<LogPos>,
 }
 

@@ -24,22 +24,22 @@ const ATTEMPT_INTERVALS: u64 = 60;
 
 #[derive(Debug, Default)]
 pub struct Outcomes {
-    groups: OrdMap<String, Group>,
+    groups: OrdMap<String, GroupOutcomes>,
     topics: usize,
     errors: usize,
     interval: u64,
 }
 
 #[derive(Debug, Default)]
-struct Group {
-    all: Window,
-    topics: OrdMap<TopicKey, Window>,
+struct GroupOutcomes {
+    all: OutcomeWindow,
+    topics: OrdMap<TopicKey, OutcomeWindow>,
     failures: u64,
     errors: Vec<DeliveryError>,
 }
 
 #[derive(Debug, Default)]
-struct Window {
+struct OutcomeWindow {
     /// The latest intervals with a delivery or a failure, newest first.
     intervals: VecDeque<Interval>,
     /// The highest recent number of one message's failures, and its interval.
@@ -53,7 +53,7 @@ struct Interval {
     failures: u64,
 }
 
-impl Window {
+impl OutcomeWindow {
     fn add(&mut self, number: u64, deliveries: u64, failures: u64) {
         if self.intervals.front().is_none_or(|latest| latest.number != number) {
             self.intervals.truncate(SETTLED_INTERVALS as usize);
@@ -91,7 +91,7 @@ impl Outcomes {
 
     pub fn record(&mut self, name: &str, topic: Option<TopicKey>, deliveries: u64, error: Option<DeliveryError>) {
         if !self.groups.contains_key(name) && self.groups.len() < MAX_GROUPS {
-            self.groups.insert(name.into(), Group::default());
+            self.groups.insert(name.into(), GroupOutcomes::default());
         }
         let Some(group) = self.groups.get_mut(name) else { return };
         let failures = error.is_some().into();

@@ -90,7 +90,7 @@ struct Run {
     /// The topic table's count of changed retentions when the run began.
     retention_changes: u64,
     /// The effect of the run on history.
-    history: space::History,
+    history: space::HistoryEffect,
     /// Whether the run deletes parts.
     has_drops: bool,
     /// Whether the run leaves segments that are due to the next one.

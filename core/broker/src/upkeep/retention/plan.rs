@@ -22,7 +22,7 @@ use super::measure::MIN_GROWTH_BYTES;
 use super::owed::claim_of;
 use super::scan::{Budget, Pause};
 use super::shares::{NOTHING, Previous, Share};
-use super::space::{History, Space};
+use super::space::{HistoryEffect, Space};
 use crate::Broker;
 use crate::messaging::topics::retention::Retentions;
 use crate::state::source::Source;
@@ -124,7 +124,7 @@ impl<S: Store> Broker<S> {
             run.shares.clear();
             return Ok(());
         }
-        if history == History::Yields {
+        if history == HistoryEffect::Yields {
             self.log.delay_sends();
         }
         (run.shares, run.history) = (shares, history);
@@ -228,7 +228,7 @@ impl<S: Store> RetentionContext<'_, S> {
     }
 
     /// Returns the shares of a run with their final floors.
-    fn divide_space(&self) -> (OrdMap<String, Share>, History) {
+    fn divide_space(&self) -> (OrdMap<String, Share>, HistoryEffect) {
         let (newest, over_cap) = self.broker.log.cap_shortage();
         let space = Space {
             plan: &self.run.plan,

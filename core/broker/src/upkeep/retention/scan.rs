@@ -17,7 +17,7 @@ use skylark_store::{CacheMiss, Store};
 use super::context::RetentionContext;
 use super::owed::{Owed, claim_of};
 use super::shares::Share;
-use super::space::History;
+use super::space::HistoryEffect;
 use super::{Head, Run, Stage};
 use crate::Broker;
 use crate::limits::admission::QUOTA_RESERVED_BYTES;
@@ -108,7 +108,7 @@ impl<S: Store> Broker<S> {
             expired: OrdMap::new(),
             shares: OrdMap::new(),
             retention_changes: self.tables.topics.retention_changes,
-            history: History::Stays,
+            history: HistoryEffect::Stays,
             has_drops: false,
             is_partial: false,
             stage: if is_mirrored { Stage::Starting } else { Stage::Resolving },
@@ -221,7 +221,7 @@ impl<S: Store> RetentionContext<'_, S> {
     /// Lists the queues that the scan must read. A run that deletes nothing still measures the holds.
     pub(super) fn list_claims(&mut self) -> Result<(), Pause> {
         let queues = self.broker.log.queues();
-        if let History::Blocks(topic) = &self.run.history
+        if let HistoryEffect::Blocks(topic) = &self.run.history
             && let Some(key) = queues.topic_key(topic)
         {
             let claim = Claim { group: String::new(), topic: topic.clone(), is_hold: false, is_history: true };

@@ -41,7 +41,7 @@ const QUIET_PERCENT: (u64, u64) = (1, 10);
 
 /// The effect of a division of the space on history.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum History {
+pub(super) enum HistoryEffect {
     Stays,
     /// Sends need more than the busy topics can free, and continue after the run.
     Yields,
@@ -85,18 +85,18 @@ pub(super) struct Space<'a> {
 
 /// The records that must yield, beyond the busy topics, to keep sends going.
 struct Shortage {
-    history: History,
+    history: HistoryEffect,
     classes: &'static [Class],
     bytes: u64,
 }
 
 impl Shortage {
-    const NONE: Self = Self { history: History::Stays, classes: &[], bytes: 0 };
+    const NONE: Self = Self { history: HistoryEffect::Stays, classes: &[], bytes: 0 };
 }
 
 impl Space<'_> {
     /// Returns `shares` with their final floors.
-    pub fn divide(&self, mut shares: OrdMap<String, Share>) -> (OrdMap<String, Share>, History) {
+    pub fn divide(&self, mut shares: OrdMap<String, Share>) -> (OrdMap<String, Share>, HistoryEffect) {
         for (name, share) in &mut shares {
             self.apply_retention(name, share);
             self.keep_owed(name, share);
@@ -236,7 +236,7 @@ impl Space<'_> {
         let missing = if is_futile { self.over_cap } else { required }.saturating_sub(freeable).max(over_parts);
         let keeps_history = self.keeps_history && !self.is_slave;
         if keeps_history && history > 0 && missing > without_history {
-            return Shortage { history: History::Blocks(self.largest_history(shares)), ..Shortage::NONE };
+            return Shortage { history: HistoryEffect::Blocks(self.largest_history(shares)), ..Shortage::NONE };
         }
         // A run that frees less than its segment would first have to copy what the next run deletes.
         let segment = self.segment.min(self.limit.0.saturating_sub(self.old_start.0));
@@ -246,7 +246,7 @@ impl Space<'_> {
             _ => missing.max(segment.saturating_sub(freeable)),
         };
         Shortage {
-            history: if bytes > 0 && recoverable + history > 0 { History::Yields } else { History::Stays },
+            history: if bytes > 0 && recoverable + history > 0 { HistoryEffect::Yields } else { HistoryEffect::Stays },
             classes: if keeps_history {
                 &[Class::Recoverable, Class::Quiet]
             } else {
@@ -453,7 +453,7 @@ mod tests {
         change(&mut space);
         let (shares, history) = space.divide(["busy", "quiet"].map(String::from).into_iter().zip(shares).collect());
         ["busy", "quiet"].map(|name| match &shares[name] {
-            share if share.is_blocking || history == History::Blocks(name.into()) => "blocks",
+            share if share.is_blocking || history == HistoryEffect::Blocks(name.into()) => "blocks",
             share if share.floor < limit => "copies",
             _ => "loses",
         })

@@ -17,7 +17,7 @@ use skylark_tools::terminal::{CommandError, print_line};
 
 use super::issue::{self, CA, CA_KEY, CERTIFICATE, CERTIFICATE_DAYS, KEY, SERVER_CA, SETTINGS, parse_name};
 use super::renew::Renew;
-use crate::cli::peers::list::{self, Host};
+use crate::cli::peers::list::{self, HostName};
 
 #[derive(Debug, Args)]
 pub(super) struct Init {
@@ -29,14 +29,14 @@ pub(super) struct Init {
     peers: Option<String>,
     /// Further host names or IP addresses for the certificate, separated by `,`; can be repeated.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',', value_parser = parse_name)]
-    names: Vec<Host>,
+    names: Vec<HostName>,
 }
 
 impl Init {
     pub(super) fn run(self) -> Result<(), CommandError> {
         let invalid = |cause| CommandError::Usage(format!("invalid --peers: {cause}"));
         let peers = self.peers.as_deref().map(list::parse).transpose().map_err(invalid)?.unwrap_or_default();
-        let hosts: Vec<Host> = peers.iter().map(|(host, _)| host).chain(&self.names).cloned().collect();
+        let hosts: Vec<HostName> = peers.iter().map(|(host, _)| host).chain(&self.names).cloned().collect();
         let dir = self.dir.display();
         let exists = |name: &str| self.dir.join(name).symlink_metadata().is_ok();
         if exists(CA_KEY) && exists(KEY) && !exists(CERTIFICATE) {
@@ -52,10 +52,10 @@ impl Init {
                 "{dir} is not empty, so nothing was written; choose a new directory{hint}"
             )));
         }
-        self.create(&peers, &issue::all_names(hosts.iter().map(Host::to_string)))
+        self.create(&peers, &issue::all_names(hosts.iter().map(HostName::to_string)))
     }
 
-    fn create(&self, peers: &[(Host, u16)], names: &[String]) -> Result<(), CommandError> {
+    fn create(&self, peers: &[(HostName, u16)], names: &[String]) -> Result<(), CommandError> {
         let (ca_key, key, password) = (KeyPair::generate()?, KeyPair::generate()?, random_hex()?);
         let ca = issue::new_ca(&ca_key)?;
         let namesrvs: Vec<_> = peers.iter().map(|(host, port)| host.with_port(*port)).collect();
@@ -95,7 +95,7 @@ impl Init {
 
     /// Returns the line that tells the servers their addresses, if the options determine them.
     fn address_setting(&self, peers: &[&str]) -> String {
-        let name = self.names.iter().map(Host::to_string).collect::<Vec<_>>().concat();
+        let name = self.names.iter().map(HostName::to_string).collect::<Vec<_>>().concat();
         // The routes would otherwise have an IP address, which the certificate does not cover.
         let is_only_name =
             self.names.len() == 1 && name != "localhost" && !name.starts_with('*') && name.parse::<IpAddr>().is_err();

@@ -12,7 +12,7 @@ use skylark_tools::terminal::CommandError;
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::prelude::X509Certificate;
 
-use crate::cli::peers::list::Host;
+use crate::cli::peers::list::HostName;
 
 const CA_DAYS: u32 = 3650;
 /// The longest validity that Apple's systems accept from a private CA.
@@ -26,9 +26,9 @@ pub(super) const SETTINGS: &str = "server/broker.conf";
 pub(super) const CERTIFICATE: &str = "server/server.pem";
 pub(super) const KEY: &str = "server/server.key";
 
-pub(super) fn parse_name(text: &str) -> Result<Host, String> {
+pub(super) fn parse_name(text: &str) -> Result<HostName, String> {
     let is_valid = is_host(text.trim().trim_start_matches("*.")) || text.trim().parse::<IpAddr>().is_ok();
-    is_valid.then(|| Host::of(text.trim())).ok_or("expected a host name or an IP address, without a port".into())
+    is_valid.then(|| HostName::of(text.trim())).ok_or("expected a host name or an IP address, without a port".into())
 }
 
 /// Returns the names of a certificate: `hosts` and the local ones, each once.

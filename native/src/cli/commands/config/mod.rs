@@ -34,11 +34,11 @@ use crate::tls::{Acceptor, Connector};
 )]
 pub(crate) struct Config {
     #[command(subcommand)]
-    command: Command,
+    command: ConfigCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum ConfigCommand {
     /// Write the settings, secrets and certificates for users and TLS. Never overwrites a file.
     #[command(
         after_help = "Examples:\n  skylark config init mq --peers 10.0.0.1,10.0.0.2,10.0.0.3\n  skylark config init mq --names mq.example.org,10.0.0.1"
@@ -87,31 +87,31 @@ struct Describe {
 impl Config {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
         match self.command {
-            Command::Init(init) => init.run(),
-            Command::Renew(renew) => renew.run(),
-            Command::Check { dir: Some(dir), .. } if !dir.is_dir() => Err(CommandError::Usage(format!(
+            ConfigCommand::Init(init) => init.run(),
+            ConfigCommand::Renew(renew) => renew.run(),
+            ConfigCommand::Check { dir: Some(dir), .. } if !dir.is_dir() => Err(CommandError::Usage(format!(
                 "{} does not exist; pass the server's data directory to --dir",
                 dir.display()
             ))),
-            Command::Check { namesrv: false, file, dir } => check::<AnyBrokerSchema>(file, |settings| {
+            ConfigCommand::Check { namesrv: false, file, dir } => check::<AnyBrokerSchema>(file, |settings| {
                 let configured = Path::new(&settings.config.store_dir).to_owned();
                 let users = check_users(&settings.config.auth, dir.as_deref(), Some(&configured));
                 settings.warnings.extend(users);
                 check_broker(settings)
             }),
-            Command::Check { namesrv: true, file, dir } => check::<NamesrvSchema>(file, |settings| {
+            ConfigCommand::Check { namesrv: true, file, dir } => check::<NamesrvSchema>(file, |settings| {
                 settings.warnings.extend(check_users(&settings.config.auth, dir.as_deref(), None));
                 check_namesrv(settings)
             }),
-            Command::Describe(describe) => describe.run().await,
-            Command::Show(settings) => {
+            ConfigCommand::Describe(describe) => describe.run().await,
+            ConfigCommand::Show(settings) => {
                 let mut settings = settings.resolve_with_env()?;
                 if let Some(peers) = Peers::load(&settings)? {
                     derive_from(&peers, &mut settings)?.iter().for_each(|warning| eprint_line!("{warning}"));
                 }
                 show::<AnyBrokerSchema>(&settings)
             }
-            Command::ShowNamesrv(settings) => show::<NamesrvSchema>(&settings.resolve_with_env()?),
+            ConfigCommand::ShowNamesrv(settings) => show::<NamesrvSchema>(&settings.resolve_with_env()?),
         }
     }
 }
@@ -263,7 +263,7 @@ mod tests {
         let dir = TempDir::new();
         let file = dir.0.join("server.conf");
         std::fs::write(&file, text).expect("writes the file");
-        Config { command: Command::Check { namesrv, file, dir: None } }
+        Config { command: ConfigCommand::Check { namesrv, file, dir: None } }
             .run()
             .now_or_never()
             .expect("the check does not wait")

@@ -20,7 +20,7 @@ use x509_parser::prelude::{ASN1Time, FromDer as _, X509Certificate};
 
 use super::init::write_new;
 use super::issue::{self, CA, CA_KEY, CERTIFICATE, CERTIFICATE_DAYS, DAY, KEY, SERVER_CA, SETTINGS, parse_name};
-use crate::cli::peers::list::{self, Host};
+use crate::cli::peers::list::{self, HostName};
 use crate::tls::certificate::verify;
 
 #[derive(Debug, Args)]
@@ -30,7 +30,7 @@ pub(super) struct Renew {
     pub(super) dir: PathBuf,
     /// Host names or IP addresses to add to the certificate, separated by `,`; can be repeated.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',', value_parser = parse_name)]
-    pub(super) names: Vec<Host>,
+    pub(super) names: Vec<HostName>,
 }
 
 impl Renew {
@@ -120,7 +120,7 @@ impl Renew {
                 names.extend(list::parse(&property.value).into_iter().flatten().map(|(host, _)| host.to_string()));
             }
         }
-        names.extend(self.names.iter().map(Host::to_string));
+        names.extend(self.names.iter().map(HostName::to_string));
         if names.is_empty() {
             let path = self.path(CERTIFICATE);
             return Err(CommandError::Usage(format!(

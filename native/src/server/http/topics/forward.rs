@@ -34,7 +34,7 @@ const BUFFER_BYTES: usize = 16 << 10;
 const MAX_IDLE: Duration = Duration::from_secs(5);
 
 /// The connection of a client's previous request.
-pub(in crate::server::http) struct Upstream {
+pub(in crate::server::http) struct IdleUpstream {
     key: (String, Client),
     sender: SendRequest<Either<Incoming, Empty<Bytes>>>,
     used_at: Instant,
@@ -89,7 +89,7 @@ pub(super) async fn exchange(
         let cause = "this server lost its connection to the broker";
         if is_send { ApiError::unconfirmed(cause) } else { ApiError::unavailable(format!("{cause}; retry")) }
     })?;
-    peer.state().upstream = Some(Upstream { key, sender, used_at: Instant::now() });
+    peer.state().upstream = Some(IdleUpstream { key, sender, used_at: Instant::now() });
     match response.status() {
         StatusCode::TEMPORARY_REDIRECT => return Err(ApiError::unavailable("the topic's route is changing; retry")),
         StatusCode::BAD_REQUEST if is_work => {

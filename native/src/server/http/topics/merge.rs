@@ -20,13 +20,13 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
 use super::forward::destination;
-use super::upstream::{OPEN_TIMEOUT, OpenError, Upstream, next_chunk};
+use super::upstream::{OPEN_TIMEOUT, OpenError, StreamClient, next_chunk};
 use crate::server::forward::Forwarder;
 use crate::server::http::peer::Peer;
 use crate::server::http::response::{Body, ConnectionExt as _, Response};
 
 struct Merger {
-    upstream: Upstream,
+    upstream: StreamClient,
     body: SharedBody,
 }
 
@@ -40,7 +40,8 @@ pub(super) fn start(
     peer.mark_established();
     let charge = peer.charge(members.len() * MEMBER_BYTES).ok_or_else(ApiError::overloaded)?;
     let (chunks, body) = mpsc::channel(1);
-    let merger = Merger { upstream: Upstream::new(door, peer, caller, headers), body: SharedBody::new(chunks.clone()) };
+    let merger =
+        Merger { upstream: StreamClient::new(door, peer, caller, headers), body: SharedBody::new(chunks.clone()) };
     tokio::spawn(async move {
         event::until_closed(&chunks, Box::pin(merger.run(members))).await;
         drop(charge);

@@ -15,12 +15,10 @@ use std::sync::Arc;
 use hyper::body::Incoming;
 use hyper::http::request::Parts;
 use hyper::{Method, Request};
-use skylark_broker::Broker;
 use skylark_core::auth::Principal;
 use skylark_core::wire::body::TopicRoute;
 use skylark_core::wire::body::placement::{decode_remark, decode_route};
 use skylark_core::wire::reply::Reply;
-use skylark_file_store::{LogReader, OsFileSystem};
 pub(crate) use skylark_http::Changes;
 use skylark_http::params::{self, ApiRequest, Operation, Target};
 use skylark_http::placement::{self, Access};
@@ -28,19 +26,19 @@ use skylark_http::{ApiError, Caller, Shared, cors, upload};
 use skylark_namesrv::NameServer;
 use skylark_tools::net::CLOSE_TIMEOUT;
 
-pub(super) use self::forward::Upstream;
+pub(super) use self::forward::IdleUpstream;
 use self::gate::Gate;
 use self::host::{Host, Upload};
 use super::HttpRouter;
 use super::peer::Peer;
 use super::request::RequestHead;
 use super::response::{Body, ConnectionExt as _, Response};
+use crate::server::FileBroker;
 use crate::server::engine::Engine;
 use crate::server::forward::Forwarder;
 use crate::server::forward::directory::{DEFAULT_TOPIC, Directory, route_request};
 use crate::server::session::Session;
 
-type FileBroker = Broker<LogReader<OsFileSystem>>;
 pub(super) type BrokerSession = skylark_http::Session<Host>;
 
 const GATEWAY_REFUSAL: &str =

@@ -27,7 +27,7 @@ use super::BrokerTopics;
 use super::forward::encode;
 use super::host::Host;
 use super::route_watch::{self, OtherBrokers};
-use super::upstream::{CLOSED, OPEN_TIMEOUT, OpenError, Upstream, next_chunk};
+use super::upstream::{CLOSED, OPEN_TIMEOUT, OpenError, StreamClient, next_chunk};
 use crate::server::http::peer::{Charge, Peer};
 
 /// Maximum time for which a new stream waits for the end offsets of another broker.
@@ -44,16 +44,16 @@ type Update = remote::Update<Charge>;
 type RemoteEvent = remote::RemoteEvent<Charge>;
 
 /// The client's request, which each broker gets.
-struct Origin {
+struct ClientRequest {
     broker: Arc<BrokerTopics>,
-    upstream: Upstream,
+    upstream: StreamClient,
     topic: String,
     tags: Vec<String>,
 }
 
 /// One stream's readers of other brokers.
 pub(in crate::server::http) struct Remotes {
-    origin: Arc<Origin>,
+    origin: Arc<ClientRequest>,
     names: OtherBrokers,
     /// The scopes of the brokers that have a task. A task returns its scope.
     followed: BTreeSet<u32>,
@@ -70,9 +70,9 @@ impl Remotes {
     ) -> Box<Self> {
         let names = route_watch::subscribe(broker, &target.topic).await;
         let headers = params.authorization.iter().map(|value| (AUTHORIZATION, value.clone())).collect();
-        let origin = Arc::new(Origin {
+        let origin = Arc::new(ClientRequest {
             broker: Arc::clone(broker),
-            upstream: Upstream::new(&broker.forwarder, peer, caller, &headers),
+            upstream: StreamClient::new(&broker.forwarder, peer, caller, &headers),
             topic: target.topic.clone(),
             tags: params.tags.clone(),
         });
@@ -91,14 +91,14 @@ impl Remotes {
         self.followed.insert(position.scope);
         let (origin, updates) =
             (Arc::clone(&self.origin), self.updates.get_or_insert_with(|| mpsc::channel(1)).0.clone());
-        let reader = Reader { origin, name: name.into(), position, updates, outage: None };
+        let reader = RemoteReader { origin, name: name.into(), position, updates, outage: None };
         self.tasks.spawn(reader.run(events, self.names.clone()));
     }
 }
 
 impl remote::Remotes<Charge> for Remotes {
     fn has_known(&self, wanted: u32) -> bool {
-        let Origin { broker, topic, .. } = &*self.origin;
+        let ClientRequest { broker, topic, .. } = &*self.origin;
         let retired = broker.engine.read(|broker| {
             let attributes = &broker.topic_config(topic)?.attributes;
             attributes.iter().find(|(name, _)| name == REPLACED_BROKERS).map(|(_, value)| value.clone())
@@ -172,8 +172,8 @@ impl remote::Remotes<Charge> for Remotes {
 }
 
 /// Follows the topic on one broker.
-struct Reader {
-    origin: Arc<Origin>,
+struct RemoteReader {
+    origin: Arc<ClientRequest>,
     name: Arc<str>,
     position: Position,
     updates: mpsc::Sender<Update>,
@@ -181,7 +181,7 @@ struct Reader {
     outage: Option<(Instant, bool)>,
 }
 
-impl Reader {
+impl RemoteReader {
     /// Reads until the broker both fails and is missing from the route. A restarted NameServer omits running brokers too.
     async fn run(mut self, mut events: Option<Events>, names: OtherBrokers) -> u32 {
         loop {
@@ -222,7 +222,7 @@ impl Reader {
     }
 }
 
-impl Origin {
+impl ClientRequest {
     /// Opens a stream on the broker `name` with the parameter `start`, and returns the position of its `start` event.
     async fn open(&self, name: &str, start: &str) -> Result<(Position, Events), Failure> {
         let mut uri = format!("/topics/{}?broker={}&{start}", encode(&self.topic), encode(name));

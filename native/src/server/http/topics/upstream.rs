@@ -23,7 +23,7 @@ const SILENCE: Duration = Duration::from_secs(40);
 const MAX_ERROR_BYTES: usize = 8 << 10;
 
 /// The client for which streams are requested.
-pub(super) struct Upstream {
+pub(super) struct StreamClient {
     pub forwarder: Arc<Forwarder>,
     pub peer: Arc<Peer>,
     pub client: Client,
@@ -38,7 +38,7 @@ pub(super) enum OpenError {
     Refused(StatusCode, Option<Value>),
 }
 
-impl Upstream {
+impl StreamClient {
     pub fn new(forwarder: &Arc<Forwarder>, peer: &Arc<Peer>, caller: &Caller, headers: &HeaderMap) -> Self {
         let (client, headers) = (client_of(peer, caller), upstream_headers(headers, caller));
         Self { forwarder: Arc::clone(forwarder), peer: Arc::clone(peer), client, headers }

@@ -15,8 +15,8 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::Bench;
-use super::report::{Ending, Progress, Report};
-use super::resources::Resources;
+use super::report::{BenchProgress, BenchReport, Ending};
+use super::resources::BenchResources;
 use super::threads::Threads;
 use crate::bench::Schedule;
 use crate::shutdown::ShutdownSignal;
@@ -60,7 +60,7 @@ struct Run {
     measured: AtomicU64,
     /// The number of sends that wait for their results.
     in_flight: AtomicU64,
-    report: Mutex<Report>,
+    report: Mutex<BenchReport>,
 }
 
 impl Load {
@@ -70,7 +70,7 @@ impl Load {
     }
 
     /// Connects all clients, and waits until the consumers receive new messages.
-    pub(super) async fn prepare(&mut self, options: &Bench, resources: &Resources) -> Result<(), CommandError> {
+    pub(super) async fn prepare(&mut self, options: &Bench, resources: &BenchResources) -> Result<(), CommandError> {
         let numbers = 0..(options.producers + options.consumers) as usize;
         self.clients = try_join_all(numbers.map(|number| self.threads.enter(number, options.connect()))).await?;
         let (producers, consumers) = self.clients.split_at(options.producers as usize);
@@ -94,7 +94,12 @@ impl Load {
     }
 
     /// Sends until the time or count is reached, then waits for the outstanding messages.
-    pub(super) async fn run(&mut self, options: &Bench, resources: &Resources, stop: &mut ShutdownSignal) -> Report {
+    pub(super) async fn run(
+        &mut self,
+        options: &Bench,
+        resources: &BenchResources,
+        stop: &mut ShutdownSignal,
+    ) -> BenchReport {
         let run = Arc::new(Run::new(options, resources));
         let (size, brokers) = (pluralize(options.size, "byte"), pluralize(resources.broker_count(), "broker"));
         eprint_line!("sending messages of {size} to topic {} on {brokers}", escape::line(&resources.topic));
@@ -139,7 +144,7 @@ impl Load {
 /// Returns the topic's readable queues, sorted. For a new topic, first waits until every master has registered it.
 async fn wait_for_route(
     client: &Client,
-    resources: &Resources,
+    resources: &BenchResources,
     is_new: bool,
     deadline: Instant,
 ) -> Result<Vec<MessageQueue>, CommandError> {
@@ -241,7 +246,7 @@ async fn receive(run: Arc<Run>, mut consumer: Consumer) {
 }
 
 impl Run {
-    fn new(options: &Bench, resources: &Resources) -> Self {
+    fn new(options: &Bench, resources: &BenchResources) -> Self {
         // Random text keeps compression in a file system or a tunnel from inflating the result. Without a random
         // source, the body is uniform.
         let mut body = vec![0; options.size];
@@ -265,7 +270,7 @@ impl Run {
         }
     }
 
-    fn report(&self) -> MutexGuard<'_, Report> {
+    fn report(&self) -> MutexGuard<'_, BenchReport> {
         self.report.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -317,7 +322,7 @@ impl Run {
 
     /// Prints the progress every second. Returns the reason if the run cannot continue.
     async fn supervise(&self, options: &Bench) -> String {
-        let mut progress = Progress::new(self.start, self.measure_from, options.consumers > 0);
+        let mut progress = BenchProgress::new(self.start, self.measure_from, options.consumers > 0);
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let line = {

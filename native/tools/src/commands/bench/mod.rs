@@ -19,7 +19,7 @@ use skylark_client::{Client, ClientConfig};
 use skylark_core::record::MAX_BODY;
 
 use self::load::Load;
-use self::resources::Resources;
+use self::resources::BenchResources;
 use crate::args::cluster::ClusterArgs;
 use crate::args::time;
 use crate::shutdown::ShutdownSignal;
@@ -104,7 +104,7 @@ impl Bench {
         self.validate()?;
         let mut stop = ShutdownSignal::install()?;
         let resources = tokio::select! {
-            resources = Resources::plan(&self) => resources?,
+            resources = BenchResources::plan(&self) => resources?,
             () = stop.wait() => return Err(interrupted_before_start()),
         };
         let name = resources.run_name.clone();
@@ -117,7 +117,7 @@ impl Bench {
     }
 
     /// Creates the resources, runs the load and deletes the resources.
-    async fn run_with(&self, mut resources: Resources, stop: &mut ShutdownSignal) -> Result<(), CommandError> {
+    async fn run_with(&self, mut resources: BenchResources, stop: &mut ShutdownSignal) -> Result<(), CommandError> {
         // `stop` must not cancel the creation, because a request in flight could take effect after the cleanup.
         let result = match resources.create(self.queues).await {
             Ok(()) => self.measure(&resources, stop).await,
@@ -146,7 +146,7 @@ impl Bench {
     }
 
     /// Runs the load and prints the result.
-    async fn measure(&self, resources: &Resources, stop: &mut ShutdownSignal) -> Result<(), CommandError> {
+    async fn measure(&self, resources: &BenchResources, stop: &mut ShutdownSignal) -> Result<(), CommandError> {
         let mut load = Load::new(self)?;
         let prepared = tokio::select! {
             prepared = load.prepare(self, resources) => prepared,

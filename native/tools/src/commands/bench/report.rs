@@ -10,7 +10,7 @@ use skylark_client::{ClientError, ErrorKind};
 use skylark_core::ordered::OrdMap;
 
 use super::Bench;
-use super::resources::Resources;
+use super::resources::BenchResources;
 use crate::bench::Latencies;
 use crate::terminal::table::{Cell, Table, Tone};
 use crate::terminal::{CommandError, escape, pluralize, print_line};
@@ -18,7 +18,7 @@ use crate::terminal::{CommandError, escape, pluralize, print_line};
 const PERCENTILES: [(&str, f64); 5] = [("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99.9", 99.9), ("max", 100.0)];
 
 #[derive(Default)]
-pub(super) struct Report {
+pub(super) struct BenchReport {
     /// The sends that returned `SEND_OK`.
     sent: Series,
     has_stopped_sending: bool,
@@ -109,7 +109,7 @@ impl Series {
     }
 }
 
-impl Report {
+impl BenchReport {
     /// Records a stored message. `measured` is its latency and the time since the warm-up, or `None` during the warm-up.
     pub(super) fn record_send(&mut self, measured: Option<(Duration, Duration)>) {
         self.failing = None;
@@ -150,7 +150,7 @@ impl Report {
         self.stored.saturating_sub(self.received.count())
     }
 
-    pub(super) fn print(&self, options: &Bench, resources: &Resources) {
+    pub(super) fn print(&self, options: &Bench, resources: &BenchResources) {
         if options.json {
             print_line(&escape::json(&self.to_json(options, resources)));
         } else {
@@ -198,7 +198,7 @@ impl Report {
         }
     }
 
-    fn to_json(&self, options: &Bench, resources: &Resources) -> Value {
+    fn to_json(&self, options: &Bench, resources: &BenchResources) -> Value {
         let errors = self.errors.iter().map(|((operation, kind), (count, message))| {
             json!({ "operation": operation, "kind": kind, "count": count, "firstMessage": message })
         });
@@ -242,20 +242,20 @@ impl Report {
 }
 
 /// Formats one line of progress per second.
-pub(super) struct Progress {
+pub(super) struct BenchProgress {
     start: Instant,
     measure_from: Instant,
     last_line: Instant,
     has_consumers: bool,
 }
 
-impl Progress {
+impl BenchProgress {
     pub(super) fn new(start: Instant, measure_from: Instant, has_consumers: bool) -> Self {
         Self { start, measure_from, last_line: start, has_consumers }
     }
 
     /// Returns a line if a new second of the run has begun since the previous one.
-    pub(super) fn next_line(&mut self, report: &mut Report) -> Option<String> {
+    pub(super) fn next_line(&mut self, report: &mut BenchReport) -> Option<String> {
         let now = Instant::now();
         let second = (now - self.start).as_secs();
         if second == (self.last_line - self.start).as_secs() {

@@ -22,7 +22,7 @@ pub(super) const PULL_SUSPEND: Duration = Duration::from_secs(1);
 /// Interval at which Apache's broker checks for expired pulls (`PullRequestHoldService`, 5.3.3), plus a margin.
 const APACHE_PULL_SCAN: Duration = Duration::from_millis(5500);
 
-pub(super) struct Resources {
+pub(super) struct BenchResources {
     /// A name that is unique to this run. It is the tag of every message, and the name of whatever the run creates.
     pub run_name: String,
     pub topic: String,
@@ -39,7 +39,7 @@ pub(super) struct Resources {
     credentials: Option<Credentials>,
 }
 
-impl Resources {
+impl BenchResources {
     /// Chooses the names, and checks those that the user gave. Changes nothing.
     pub(super) async fn plan(options: &Bench) -> Result<Self, CommandError> {
         let client = options.connect().await?;

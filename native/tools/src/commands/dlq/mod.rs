@@ -43,7 +43,7 @@ pub struct Dlq {
 enum DlqCommand {
     /// List a group's pending dead letters, oldest first. Without a group, count the dead letters of all groups.
     #[command(after_help = "Examples:\n  skylark dlq list\n  skylark dlq list billing --limit 10 --json")]
-    List(List),
+    List(ListDeadLetters),
     /// Deliver dead letters again, to their own group only. Skips those already resent. Asks for confirmation.
     #[command(
         after_help = "Examples:\n  skylark dlq resend billing --all\n  skylark dlq resend billing --id 7F000001000018B4AAC2000000000001"
@@ -58,7 +58,7 @@ enum DlqCommand {
 }
 
 #[derive(Debug, Args)]
-struct List {
+struct ListDeadLetters {
     /// Consumer group name.
     #[arg(value_name = "GROUP")]
     group_argument: Option<String>,
@@ -162,7 +162,7 @@ fn count_dismissed<'a>(queues: impl IntoIterator<Item = &'a DeadLetterQueue>) ->
     queues.into_iter().flat_map(|queue| &queue.dismissed).map(|range| (range.end - range.start) as u64).sum()
 }
 
-impl List {
+impl ListDeadLetters {
     async fn run(self) -> Result<(), CommandError> {
         let cluster = self.scope.discover_all(&self.brokers.names, None).await?;
         match self.group_argument.as_ref().or(self.group.as_ref()) {

@@ -38,18 +38,18 @@ pub struct Group {
 enum GroupCommand {
     /// List consumer groups with their members, lag and pending dead letters.
     #[command(after_help = "Example:\n  skylark group list --topic orders")]
-    List(List),
+    List(ListGroups),
     /// Create a group on each broker that lacks it. An existing group keeps its settings.
     #[command(
         after_help = "Examples:\n  skylark group create billing\n  skylark group create shipping --orderly true --retry-max-times 5 --retry-policy 1s,5s,30s"
     )]
-    Create(Create),
+    Create(CreateGroup),
     /// Change the given settings of a group, and keep the others.
     #[command(after_help = "Example:\n  skylark group update billing --retry-max-times 3")]
-    Update(Update),
+    Update(UpdateGroup),
     /// Show a group's members, subscriptions, and lag in each queue.
     #[command(visible_alias = "lag", after_help = "Example:\n  skylark group describe billing")]
-    Describe(Describe),
+    Describe(DescribeGroup),
     /// Move a group's offsets, to replay or skip messages. Consumers can keep running. Asks for confirmation.
     #[command(
         after_help = "Examples:\n  skylark group reset billing --to earliest --topic orders\n  skylark group reset billing --to 2030-01-31T08:00:00Z --dry-run"
@@ -65,7 +65,7 @@ enum GroupCommand {
     Unsubscribe(remedies::Unsubscribe),
     /// Delete a group with its offsets, retries and dead letters. Asks for confirmation.
     #[command(after_help = "Example:\n  skylark group delete billing --dry-run")]
-    Delete(Delete),
+    Delete(DeleteGroup),
 }
 
 /// A consumer group's name, given as `GROUP` or `--group GROUP`.
@@ -87,7 +87,7 @@ impl GroupName {
 }
 
 #[derive(Debug, Args)]
-struct List {
+struct ListGroups {
     /// List only the groups that consume this topic.
     #[arg(long, short)]
     topic: Option<String>,
@@ -99,7 +99,7 @@ struct List {
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("settings").multiple(true))]
-struct Create {
+struct CreateGroup {
     #[command(flatten)]
     group: GroupName,
     #[command(flatten)]
@@ -115,7 +115,7 @@ struct Create {
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("settings").required(true).multiple(true))]
-struct Update {
+struct UpdateGroup {
     #[command(flatten)]
     group: GroupName,
     /// Whether the group may consume.
@@ -142,7 +142,7 @@ struct Update {
 }
 
 #[derive(Debug, Args)]
-struct Describe {
+struct DescribeGroup {
     #[command(flatten)]
     group: GroupName,
     #[command(flatten)]
@@ -170,7 +170,7 @@ struct Reset {
 }
 
 #[derive(Debug, Args)]
-struct Delete {
+struct DeleteGroup {
     #[command(flatten)]
     group: GroupName,
     #[command(flatten)]
@@ -242,7 +242,7 @@ fn join<'a>(names: impl IntoIterator<Item = &'a str>) -> Option<String> {
     Some(names.into_iter().collect::<Vec<_>>().join(", ")).filter(|text| !text.is_empty())
 }
 
-impl List {
+impl ListGroups {
     async fn run(self) -> Result<(), CommandError> {
         let cluster = self.scope.discover_all(&self.brokers.names, None).await?;
         let mut groups = cluster.groups().await;
@@ -275,7 +275,7 @@ impl List {
     }
 }
 
-impl Create {
+impl CreateGroup {
     async fn run(self) -> Result<(), CommandError> {
         let name = self.group.get();
         let cluster = self.scope.discover(&self.brokers.names, None).await?;
@@ -312,7 +312,7 @@ impl Create {
     }
 }
 
-impl Update {
+impl UpdateGroup {
     async fn run(self) -> Result<(), CommandError> {
         let name = self.group.get();
         let cluster = self.scope.discover(&self.brokers.names, None).await?;
@@ -356,7 +356,7 @@ fn settings_json(config: &GroupConfig) -> Value {
     })
 }
 
-impl Describe {
+impl DescribeGroup {
     async fn run(self) -> Result<(), CommandError> {
         let cluster = self.scope.discover_all(&self.brokers.names, None).await?;
         let group = find_group(&cluster, self.group.get()).await?;
@@ -598,10 +598,10 @@ fn print_resets(group: &GroupState, queues: &[QueueReset]) {
 
 /// Runs `skylark group delete` for the group `name`.
 pub async fn delete(name: String, confirmation: Confirmation, scope: Scope) -> Result<(), CommandError> {
-    Delete { group: GroupName { group_argument: Some(name), group_flag: None }, confirmation, scope }.run().await
+    DeleteGroup { group: GroupName { group_argument: Some(name), group_flag: None }, confirmation, scope }.run().await
 }
 
-impl Delete {
+impl DeleteGroup {
     async fn run(self) -> Result<(), CommandError> {
         let name = self.group.get();
         let cluster = self.scope.discover(&[], None).await?;

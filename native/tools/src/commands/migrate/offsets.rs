@@ -53,7 +53,7 @@ struct Translation<'a> {
 }
 
 /// Consecutive copies in a destination queue, of which the group has consumed those before `consumed_to`.
-struct Run {
+struct CopyRun {
     offsets: Range<i64>,
     consumed_to: i64,
 }
@@ -202,7 +202,7 @@ impl<'a> Subscription<'a> {
         for (queue, stamp) in &index.queues {
             let runs = index.spans.get(queue).into_iter().flatten().map(|span| {
                 let consumed = (committed(&index.lanes[&span.lane]) - span.source).clamp(0, span.len);
-                Run { offsets: span.destination..span.end(), consumed_to: span.destination + consumed }
+                CopyRun { offsets: span.destination..span.end(), consumed_to: span.destination + consumed }
             });
             let current = current.and_then(|offsets| offsets.get(queue)).copied();
             self.advance(queue, current, stamp.offsets(), &runs.collect::<Vec<_>>(), &mut translation);
@@ -236,7 +236,7 @@ impl<'a> Subscription<'a> {
             scan.await?;
         }
         for broker in index.topic.destination.keys() {
-            let (queue, mut runs) = ((broker.clone(), 0), Vec::<Run>::new());
+            let (queue, mut runs) = ((broker.clone(), 0), Vec::<CopyRun>::new());
             let mut stored = destination.bounds(self.topic, &queue).await?;
             let scan = destination.scan(self.topic, &queue, stored.clone(), |record| {
                 let Some((copy, offset)) = index.span_of(record).zip(light_offset(record.properties, self.topic))
@@ -251,7 +251,9 @@ impl<'a> Subscription<'a> {
                     Some(last) if last.consumed_to == offset => {
                         (last.offsets.end, last.consumed_to) = (offset + 1, offset + 1);
                     }
-                    _ => runs.push(Run { offsets: offset..offset + 1, consumed_to: offset + i64::from(is_consumed) }),
+                    _ => {
+                        runs.push(CopyRun { offsets: offset..offset + 1, consumed_to: offset + i64::from(is_consumed) })
+                    }
                 }
             });
             scan.await?;
@@ -263,7 +265,7 @@ impl<'a> Subscription<'a> {
                 current = response.await?.map(|response| response.number()).transpose()?;
             }
             if let Some((consumed, all)) = uncopied.get(broker) {
-                runs.push(Run { offsets: stored.end..stored.end + all, consumed_to: stored.end + consumed });
+                runs.push(CopyRun { offsets: stored.end..stored.end + all, consumed_to: stored.end + consumed });
                 stored.end += all;
             }
             if !stored.is_empty() {
@@ -279,7 +281,7 @@ impl<'a> Subscription<'a> {
         queue: &QueueId,
         current: Option<i64>,
         stored: Range<i64>,
-        runs: &[Run],
+        runs: &[CopyRun],
         translation: &mut Translation<'a>,
     ) {
         let start = current.unwrap_or(0).max(stored.start);
@@ -298,9 +300,9 @@ impl<'a> Subscription<'a> {
 }
 
 /// Returns the offset after the consumed copies that precede the first unconsumed one, and the other messages among them.
-fn skip_consumed(start: i64, runs: &[Run]) -> (i64, Option<Obstacle>) {
+fn skip_consumed(start: i64, runs: &[CopyRun]) -> (i64, Option<Obstacle>) {
     let (mut offset, mut obstacle) = (start, None);
-    for Run { offsets, consumed_to } in runs.iter().filter(|run| run.offsets.end > start) {
+    for CopyRun { offsets, consumed_to } in runs.iter().filter(|run| run.offsets.end > start) {
         let consumed = offsets.start.max(offset)..*consumed_to;
         if consumed.is_empty() {
             break;
@@ -328,7 +330,10 @@ mod tests {
     fn only_other_messages_before_consumed_copies_are_obstacles() {
         let skip = |start, consumed_to: [i64; 3]| {
             let runs = [0..10, 11..20, 22..30].into_iter().zip(consumed_to);
-            skip_consumed(start, &runs.map(|(offsets, consumed_to)| Run { offsets, consumed_to }).collect::<Vec<_>>())
+            skip_consumed(
+                start,
+                &runs.map(|(offsets, consumed_to)| CopyRun { offsets, consumed_to }).collect::<Vec<_>>(),
+            )
         };
         assert_eq!(skip(0, [10, 11, 22]), (10, None));
         assert_eq!(skip(0, [5, 20, 22]), (5, None));

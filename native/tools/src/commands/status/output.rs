@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 use skylark_admin::diagnosis::bridges::collect as collect_bridges;
-use skylark_admin::diagnosis::replication::{Member, RaftGroup, lag_bytes, member_id};
+use skylark_admin::diagnosis::replication::{RaftGroup, RaftPeer, lag_bytes, member_id};
 use skylark_admin::diagnosis::servers::{accepts_writes, is_disk_full, is_disk_nearly_full};
-use skylark_admin::diagnosis::survey::{Broker, Details, ReplicaSet, Survey, do_namesrvs_agree};
-use skylark_admin::diagnosis::{Diagnosis, Failure, Health, Problem};
+use skylark_admin::diagnosis::survey::{Details, ReplicaSet, Survey, SurveyedBroker, do_namesrvs_agree};
+use skylark_admin::diagnosis::{Diagnosis, Health, ProbeFailure, Problem};
 use skylark_admin::operator::Difference;
 
 use super::bridges;
@@ -91,19 +91,19 @@ fn tone(health: Health) -> Tone {
     }
 }
 
-fn state<T>(response: &Result<T, Failure>) -> &'static str {
-    response.as_ref().err().map_or("up", Failure::state)
+fn state<T>(response: &Result<T, ProbeFailure>) -> &'static str {
+    response.as_ref().err().map_or("up", ProbeFailure::state)
 }
 
-fn state_cell<T>(response: &Result<T, Failure>) -> Cell {
+fn state_cell<T>(response: &Result<T, ProbeFailure>) -> Cell {
     Cell::from(state(response)).tone(match response {
         Ok(_) => Tone::Good,
-        Err(Failure::Unreachable(_)) => Tone::Bad,
+        Err(ProbeFailure::Unreachable(_)) => Tone::Bad,
         Err(_) => Tone::Warning,
     })
 }
 
-fn brokers(survey: &Survey) -> impl Iterator<Item = (&ReplicaSet, &Broker)> {
+fn brokers(survey: &Survey) -> impl Iterator<Item = (&ReplicaSet, &SurveyedBroker)> {
     survey.sets.iter().flat_map(|set| set.brokers.iter().map(move |broker| (set, broker)))
 }
 
@@ -144,7 +144,7 @@ fn raft_table(groups: &[RaftGroup]) -> Table {
     let mut table = Table::new(&["RAFT GROUP", "LEADER", "TERM", "TOLERATED FAILURES", "MEMBERS"]);
     for group in groups {
         let members: Vec<_> = group.members.iter().map(|member| format!("{} {}", member.id, member.state)).collect();
-        let tone = if group.members.iter().any(Member::is_down) { Tone::Warning } else { Tone::Plain };
+        let tone = if group.members.iter().any(RaftPeer::is_down) { Tone::Warning } else { Tone::Plain };
         table.row([
             (&group.name).into(),
             group.leader.as_ref().map_or_else(|| Cell::from("none").tone(Tone::Bad), Cell::from),
@@ -203,7 +203,7 @@ pub(super) fn to_json(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary)
         })
     });
     let raft_groups = diagnosis.raft_groups.iter().map(|group| {
-        let members = group.members.iter().map(|Member { id, address, state, lag_bytes, last_contact_ms }| {
+        let members = group.members.iter().map(|RaftPeer { id, address, state, lag_bytes, last_contact_ms }| {
             json!({ "id": id, "address": address, "state": state, "lagBytes": lag_bytes, "lastContactMs": last_contact_ms })
         });
         json!({

@@ -4,7 +4,7 @@
 use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use skylark_admin::Invocation;
-use skylark_admin::diagnosis::Failure;
+use skylark_admin::diagnosis::ProbeFailure;
 use skylark_admin::diagnosis::survey::{ReplicaSet, Survey};
 use skylark_admin::operator::{is_system_group, is_system_topic};
 use skylark_core::ordered::{OrdMap, OrdSet};
@@ -51,13 +51,13 @@ pub(super) async fn collect(prober: &Invocation, survey: &Survey) -> Summary {
 }
 
 /// Asks the master, or else a replica, which serves the consumers while there is no master.
-async fn ask_set(prober: &Invocation, set: &ReplicaSet) -> Result<Summary, Failure> {
+async fn ask_set(prober: &Invocation, set: &ReplicaSet) -> Result<Summary, ProbeFailure> {
     let Some((broker, _)) = set.master().or_else(|| set.responding().next()) else {
-        return Err(Failure::Unreachable("it did not report its state".into()));
+        return Err(ProbeFailure::Unreachable("it did not report its state".into()));
     };
     let address = &broker.address;
     let (topics, lags) = tokio::try_join!(prober.probe(address, Request::TopicConfigs), ask_lags(prober, address))?;
-    let topics = TopicConfigTable::decode(&topics.body).map_err(Failure::malformed)?.topics;
+    let topics = TopicConfigTable::decode(&topics.body).map_err(ProbeFailure::malformed)?.topics;
     let mut summary = Summary::default();
     for (group, lag) in lags.into_iter().filter(|(group, _)| !is_system_group(group)) {
         summary.groups.entry(group).or_default().lag += lag;
@@ -65,7 +65,7 @@ async fn ask_set(prober: &Invocation, set: &ReplicaSet) -> Result<Summary, Failu
     let dead_letter_topics = topics.iter().filter_map(|topic| Some((&topic.name, topic.name.strip_prefix("%DLQ%")?)));
     let counts = stream::iter(dead_letter_topics).map(async |(topic, group)| {
         let response = prober.probe(address, Request::TopicStats { topic }).await?;
-        let queues = TopicStats::decode(&response.body).map_err(Failure::malformed)?.queues;
+        let queues = TopicStats::decode(&response.body).map_err(ProbeFailure::malformed)?.queues;
         Ok((group, queues.iter().map(|(_, queue)| (queue.max - queue.min).max(0) as u64).sum()))
     });
     for (group, count) in counts.buffer_unordered(CONCURRENCY).try_collect::<Vec<(&str, u64)>>().await? {
@@ -79,26 +79,26 @@ async fn ask_set(prober: &Invocation, set: &ReplicaSet) -> Result<Summary, Failu
 }
 
 /// Returns the lag of each consumer group that has offsets on a broker.
-async fn ask_lags(prober: &Invocation, address: &str) -> Result<Vec<(String, u64)>, Failure> {
+async fn ask_lags(prober: &Invocation, address: &str) -> Result<Vec<(String, u64)>, ProbeFailure> {
     match prober.probe(address, Request::Admin(Admin::AllConsumeStats { order: false })).await {
         Ok(response) => return parse_lags(&response.body),
-        Err(denied @ Failure::Denied(_)) => return Err(denied),
+        Err(denied @ ProbeFailure::Denied(_)) => return Err(denied),
         // With about 100,000 consumed queues, the response exceeds the maximum frame size. Ask for each group instead.
         Err(_) => {}
     }
     let offsets = prober.probe(address, Request::Admin(Admin::AllOffsets)).await?;
-    let offsets = OffsetTable::decode(&offsets.body).map_err(Failure::malformed)?;
+    let offsets = OffsetTable::decode(&offsets.body).map_err(ProbeFailure::malformed)?;
     let groups: OrdSet<String> = offsets.entries.into_iter().map(|entry| entry.group).collect();
     let lags = stream::iter(groups).map(async |group| {
         let response =
             prober.probe(address, Request::ConsumeStats { group: &group, topic: None, topics: None }).await?;
-        Ok((group, lag(&ConsumeStats::decode(&response.body).map_err(Failure::malformed)?)))
+        Ok((group, lag(&ConsumeStats::decode(&response.body).map_err(ProbeFailure::malformed)?)))
     });
     lags.buffer_unordered(CONCURRENCY).try_collect().await
 }
 
 /// Parses a `GET_BROKER_CONSUME_STATS` response into one entry for each group and topic.
-fn parse_lags(body: &[u8]) -> Result<Vec<(String, u64)>, Failure> {
+fn parse_lags(body: &[u8]) -> Result<Vec<(String, u64)>, ProbeFailure> {
     let mut topics = Vec::new();
     let parsed = Reader::new(body).object(|reader, key| {
         if key != "consumeStatsList" {
@@ -110,11 +110,11 @@ fn parse_lags(body: &[u8]) -> Result<Vec<(String, u64)>, Failure> {
             })
         })
     });
-    parsed.map_err(Failure::malformed)?;
+    parsed.map_err(ProbeFailure::malformed)?;
     let lags = topics
         .into_iter()
         .map(|(group, stats)| ConsumeStats::decode(stats.as_bytes()).map(|stats| (group, lag(&stats))));
-    lags.collect::<Result<_, _>>().map_err(Failure::malformed)
+    lags.collect::<Result<_, _>>().map_err(ProbeFailure::malformed)
 }
 
 fn lag(stats: &ConsumeStats) -> u64 {

@@ -64,7 +64,7 @@ pub(super) struct Change {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Delete {
+pub(super) struct DeleteTopic {
     #[command(flatten)]
     topic: TopicName,
     #[command(flatten)]
@@ -232,7 +232,7 @@ fn shrink_effect(plan: &[TopicUpdate]) -> Option<String> {
     (messages > 0).then(|| format!("{} with {}", pluralize(queues, "read queue"), pluralize(messages, "message")))
 }
 
-impl Delete {
+impl DeleteTopic {
     pub(super) async fn run(self) -> Result<(), CommandError> {
         let topic = self.topic.get();
         let cluster = self.scope.discover(&[], Some(topic)).await?;

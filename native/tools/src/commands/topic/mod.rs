@@ -26,7 +26,7 @@ pub struct Topic {
 enum TopicCommand {
     /// List all topics. On a terminal, system topics come last and are marked.
     #[command(after_help = "Example:\n  skylark topic list --namesrv 127.0.0.1:9876")]
-    List(show::List),
+    List(show::ListTopics),
     /// Create a topic, by default with 8 queues on each broker. If it exists, change only the given settings.
     #[command(
         after_help = "Examples:\n  skylark topic create orders --queues 8\n  skylark topic create inbox --type LITE --lite-expiration 30d\n  skylark topic create audit --retention forever --retention-size 10G\n  skylark topic create %DLQ%billing --retention 30d"
@@ -51,7 +51,7 @@ enum TopicCommand {
     Extend(extend::Extend),
     /// Delete a topic with its messages and consumer offsets. Asks for confirmation.
     #[command(after_help = "Example:\n  skylark topic delete orders --dry-run")]
-    Delete(change::Delete),
+    Delete(change::DeleteTopic),
 }
 
 impl Topic {

@@ -17,7 +17,7 @@ use crate::terminal::table::{Cell, Table, Tone};
 use crate::terminal::{CommandError, escape, print_line};
 
 #[derive(Debug, Args)]
-pub(super) struct List {
+pub(super) struct ListTopics {
     #[command(flatten)]
     scope: Scope,
 }
@@ -32,7 +32,7 @@ pub(super) struct Show {
     scope: Scope,
 }
 
-impl List {
+impl ListTopics {
     pub(super) async fn run(self) -> Result<(), CommandError> {
         let client = self.scope.connection.connect().await?;
         let topics = match &self.scope.cluster {

@@ -332,7 +332,7 @@ fn read_kept(bytes: &[u8]) {
     assert_eq!(header.is_corrupt, !part::is_intact(id, bytes));
     serve_part(id, &header, bytes);
     let checked: Vec<u8> = skylark_store::chunks::append_checksum(bytes.to_vec());
-    sink(kept::part::Index::decode(&checked, 0));
+    sink(kept::part::PartIndex::decode(&checked, 0));
     if let Some(header) = kept::Header::decode(&[&(checked.len() as u32).to_be_bytes()[..], &checked].concat()) {
         serve_part(id, &header, bytes);
     }

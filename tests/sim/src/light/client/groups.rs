@@ -11,7 +11,7 @@ use skylark_core::wire::light::LiteTopic;
 use skylark_core::wire::request::{Body, Lite, Pop, QueueRef, Request};
 use skylark_core::wire::response::Response;
 
-use super::{BACKOFF_MS, LightClient, POLL_MS, Purpose};
+use super::{BACKOFF_MS, LightClient, LightPurpose, POLL_MS};
 use crate::light::{QUEUES, lite_topic_of, offset_in};
 use crate::node::broker_name;
 
@@ -61,7 +61,7 @@ impl LightClient {
             born_at: None,
             attempt: None,
         };
-        self.request(now, link, &Request::Lite(pop), Purpose::Pop(index));
+        self.request(now, link, &Request::Lite(pop), LightPurpose::Pop(index));
     }
 
     pub(super) fn on_popped(&mut self, now: Now, index: usize, response: &Response<'_>) {
@@ -92,7 +92,7 @@ impl LightClient {
         };
         let changes = SubscriptionChanges { changes: vec![change] }.encode();
         let request = Request::Lite(Lite::Subscribe { changes: Body(&changes) });
-        self.request(now, consumer.link, &request, Purpose::Subscribe(index));
+        self.request(now, consumer.link, &request, LightPurpose::Subscribe(index));
     }
 
     pub(super) fn on_subscribed(&mut self, now: Now, index: usize, response: &Response<'_>) {
@@ -123,7 +123,7 @@ impl LightClient {
                 offset: offset as i64,
                 lite: Some(lite.name),
             };
-            self.request(now, link, &Request::Pop(ack), Purpose::Other);
+            self.request(now, link, &Request::Pop(ack), LightPurpose::Other);
         }
     }
 }

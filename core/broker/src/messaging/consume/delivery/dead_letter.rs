@@ -2,7 +2,7 @@
 
 use alloc::sync::Arc;
 
-use crate::messaging::consume::receipt::{Receipt, Source};
+use crate::messaging::consume::receipt::{Receipt, ReceiptSource};
 use crate::messaging::consume::scan::ScanLimits;
 use crate::state::clients::filter::Filter;
 use crate::state::failure::Failure;
@@ -34,8 +34,8 @@ impl<S: Store> Broker<S> {
         let failure =
             failure.unwrap_or_else(|| Failure::expired("").into()).with(Cause::parse_report(report.as_deref()));
         let (group, topic) = match &receipt.source {
-            Source::Queue((group, topic, _)) => (&**group, &**topic),
-            Source::Lite((group, queue)) => (&**group, &**queue),
+            ReceiptSource::Queue((group, topic, _)) => (&**group, &**topic),
+            ReceiptSource::Lite((group, queue)) => (&**group, &**queue),
         };
         let slice = match self.read_delivered(&receipt) {
             Ok(slice) => slice,
@@ -61,11 +61,11 @@ impl<S: Store> Broker<S> {
     /// `None` if the delivery is not in flight.
     fn delivery_state(&self, receipt: &Receipt) -> Option<(i32, Option<Arc<Failure>>)> {
         match &receipt.source {
-            Source::Queue(queue) => {
+            ReceiptSource::Queue(queue) => {
                 let message = self.tables.offsets.in_flight_message(queue, receipt.offset)?;
                 (message.popped_at == receipt.popped_at).then(|| (message.redeliveries, message.failure.clone()))
             }
-            Source::Lite(key) => self.leased_state(key, receipt.offset, receipt.popped_at),
+            ReceiptSource::Lite(key) => self.leased_state(key, receipt.offset, receipt.popped_at),
         }
     }
 
@@ -73,18 +73,18 @@ impl<S: Store> Broker<S> {
     fn read_delivered(&mut self, receipt: &Receipt) -> Result<Option<S::LogSlice>, CacheMiss> {
         let (offset, limits) = (receipt.offset as u64, ScanLimits::ONE);
         let mut scanned = match &receipt.source {
-            Source::Queue((_, topic, id)) => {
+            ReceiptSource::Queue((_, topic, id)) => {
                 let Some(key) = self.log.queues().topic_key(topic) else { return Ok(None) };
                 self.scan_queue((key, *id), offset, limits, &Filter::All)?
             }
-            Source::Lite((_, queue)) => self.scan_light(queue, offset, limits, &Filter::All)?,
+            ReceiptSource::Lite((_, queue)) => self.scan_light(queue, offset, limits, &Filter::All)?,
         };
         self.log.record_corruption(core::mem::take(&mut scanned.corrupt));
         // A scan skips unreadable records, so it may have found a later message.
         Ok(scanned.slices.pop().filter(|slice| {
             Record::parse(slice.as_ref()).is_ok_and(|(record, _)| match &receipt.source {
-                Source::Queue(_) => record.queue_offset == receipt.offset,
-                Source::Lite((_, queue)) => properties::light_offset(record.properties, queue) == Some(offset),
+                ReceiptSource::Queue(_) => record.queue_offset == receipt.offset,
+                ReceiptSource::Lite((_, queue)) => properties::light_offset(record.properties, queue) == Some(offset),
             })
         }))
     }

@@ -19,7 +19,7 @@ mod renewal;
 use crate::state::parked::pops::ReceiveOptions;
 use renewal::Renewals;
 
-use super::receipt::{Change, Receipt, Source};
+use super::receipt::{Receipt, ReceiptSource, VisibilityChange};
 use crate::{Broker, HandlerResult};
 use skylark_core::ids::Call;
 use skylark_core::ordered::OrdSet;
@@ -106,7 +106,7 @@ impl<S: Store> Broker<S> {
                     return Err(receipt.stale());
                 }
                 self.deliveries.renewals.remove_message(&receipt);
-                let change = Change { invisible_ms, suspend, failure, replaces_receipt: false };
+                let change = VisibilityChange { invisible_ms, suspend, failure, replaces_receipt: false };
                 self.change_delivery(now, &receipt, change).ok_or_else(|| receipt.stale())?;
                 self.reply_when_committed(call, Reply::Done)
             }
@@ -121,7 +121,7 @@ impl<S: Store> Broker<S> {
 
     /// Returns whether the consumer of a queue's message has reported its failure.
     fn has_failed(&self, receipt: &Receipt) -> bool {
-        let Source::Queue(queue) = &receipt.source else { return false };
+        let ReceiptSource::Queue(queue) = &receipt.source else { return false };
         let message = self.tables.offsets.in_flight_message(queue, receipt.offset).filter(|it| !it.is_suspended);
         message.and_then(|it| it.failure.as_ref()).is_some_and(|it| it.cause.is_reported())
     }

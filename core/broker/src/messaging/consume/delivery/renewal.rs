@@ -5,7 +5,7 @@
 //! have crashed the consumer.
 
 use crate::Broker;
-use crate::messaging::consume::receipt::{Change, Receipt};
+use crate::messaging::consume::receipt::{Receipt, VisibilityChange};
 use crate::state::parked::pops::ReceiveOptions;
 use skylark_core::ids::{Call, ConnId};
 use skylark_core::ordered::{OrdMap, OrdSet};
@@ -143,7 +143,7 @@ impl<S: Store> Broker<S> {
             let is_held = renewal.has_arrived || !renewal.is_suspect;
             if is_held && now.mono < renewal.ends_at && !self.is_slave() && !self.stopping {
                 let (invisible_ms, failure) = (renewal.receiver.invisible_ms, (Cause::Expired, ""));
-                let change = Change { invisible_ms, suspend: false, failure, replaces_receipt: false };
+                let change = VisibilityChange { invisible_ms, suspend: false, failure, replaces_receipt: false };
                 renewal.receipts.retain(|(receipt, _)| self.change_delivery(now, receipt, change).is_some());
                 self.deliveries.renewals.schedule(now.mono, renewal);
             }
@@ -217,7 +217,11 @@ impl<S: Store> Broker<S> {
                 self.disconnect_delay_ms(&renewal.receiver.group, *attempt, receipt.popped_at)
             };
             let failure = (Cause::Disconnected, "");
-            self.change_delivery(now, receipt, Change { invisible_ms, suspend, failure, replaces_receipt: false });
+            self.change_delivery(
+                now,
+                receipt,
+                VisibilityChange { invisible_ms, suspend, failure, replaces_receipt: false },
+            );
         }
     }
 }

@@ -109,7 +109,7 @@ pub enum Change {
 impl Change {
     /// Appends the change to the payload `out`. `seal` supplies the key and a unique nonce if the change is secret.
     pub fn encode(&self, out: &mut Vec<u8>, seal: impl FnOnce() -> (LogKey, Nonce)) {
-        let mut body = Writer(Vec::new());
+        let mut body = ChangeWriter(Vec::new());
         let w = &mut body;
         let (kind, _) = match self {
             Self::SnapshotStart => (1, w),
@@ -182,11 +182,11 @@ impl Change {
     /// `keys` decrypts, which occur only in a log that was restored from an archive.
     pub fn decode_all(payload: &[u8], keys: &[LogKey]) -> Result<Vec<Self>, u8> {
         let Some(rest) = payload.strip_prefix(&[MAGIC]) else {
-            return Ok(Self::decode_format_3(&mut Reader(payload)).unwrap_or_default());
+            return Ok(Self::decode_format_3(&mut ChangeReader(payload)).unwrap_or_default());
         };
-        let (mut r, mut changes) = (Reader(rest), Vec::new());
+        let (mut r, mut changes) = (ChangeReader(rest), Vec::new());
         while let Some(&kind) = r.0.split_off_first() {
-            match Self::decode(kind, &mut Reader(r.bytes().ok_or(kind)?), keys) {
+            match Self::decode(kind, &mut ChangeReader(r.bytes().ok_or(kind)?), keys) {
                 None if kind != USER => return Err(kind),
                 change => changes.extend(change),
             }
@@ -194,7 +194,7 @@ impl Change {
         Ok(changes)
     }
 
-    fn decode(kind: u8, r: &mut Reader<'_>, keys: &[LogKey]) -> Option<Self> {
+    fn decode(kind: u8, r: &mut ChangeReader<'_>, keys: &[LogKey]) -> Option<Self> {
         Some(match kind {
             1 => Self::SnapshotStart,
             2 => Self::SnapshotEnd,
@@ -229,12 +229,12 @@ impl Change {
             10 => Self::Mode((r.text()?, r.text()?), ConsumeMode { pop: r.flag()?, share: r.int()? }),
             11 => Self::Offset(r.queue()?, r.int()?, r.flag()?),
             12 => {
-                let (queue, next, order) = (r.queue()?, r.int()?, r.list(Reader::text)?.pop());
+                let (queue, next, order) = (r.queue()?, r.int()?, r.list(ChangeReader::text)?.pop());
                 let ranges = r.list(|r| {
                     let (first, count, popped_at) = (r.int()?, r.int()?, Unix(r.int()?));
                     Some(InFlightRange { first, count, popped_at, visible_at: r.int()?, redeliveries: r.int()? })
                 })?;
-                Self::InFlight(queue, InFlightUpdate { next, order, ranges, removed: r.list(Reader::int)? })
+                Self::InFlight(queue, InFlightUpdate { next, order, ranges, removed: r.list(ChangeReader::int)? })
             }
             USER => match (r.text()?, r.bytes()?) {
                 (name, []) => Self::User(name, Users::default()),
@@ -251,7 +251,7 @@ impl Change {
 
     /// Decodes a payload of store format 3: the changed topics, the deleted topics and the committed offsets, each as a
     /// JSON table.
-    fn decode_format_3(r: &mut Reader<'_>) -> Option<Vec<Self>> {
+    fn decode_format_3(r: &mut ChangeReader<'_>) -> Option<Vec<Self>> {
         let topics = TopicConfigTable::decode(r.bytes()?).ok()?.topics;
         let mut changes = Vec::new();
         for deleted in OffsetTable::decode(r.bytes()?).ok()?.entries {
@@ -271,9 +271,9 @@ pub fn count_table_changes(payload: &[u8]) -> usize {
     Change::decode_all(payload, &[]).map_or(0, |changes| changes.len())
 }
 
-struct Writer(Vec<u8>);
+struct ChangeWriter(Vec<u8>);
 
-impl Writer {
+impl ChangeWriter {
     fn int(&mut self, number: i64) -> &mut Self {
         self.0.extend_from_slice(&number.to_be_bytes());
         self
@@ -294,9 +294,9 @@ impl Writer {
     }
 }
 
-struct Reader<'a>(&'a [u8]);
+struct ChangeReader<'a>(&'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> ChangeReader<'a> {
     fn int<N: TryFrom<i64>>(&mut self) -> Option<N> {
         i64::from_be_bytes(*self.0.split_off(..8)?.first_chunk()?).try_into().ok()
     }
@@ -416,7 +416,7 @@ mod tests {
             let entries = vec![GroupOffsets { topic: "T".into(), group: group.into(), queues: vec![(0, 7)] }];
             OffsetTable { version, entries, ..OffsetTable::default() }.to_file()
         };
-        let mut payload = Writer(Vec::new());
+        let mut payload = ChangeWriter(Vec::new());
         payload.bytes(TopicConfigTable { version, topics: vec![topic.clone()] }.encode());
         payload.bytes(offsets("")).bytes(offsets("G"));
         let expected = [

@@ -98,7 +98,7 @@ pub struct ReadyOutcome {
 
 /// An admin request that this follower has forwarded to the leader.
 #[derive(Debug)]
-pub struct ForwardedRequest {
+pub struct LeaderRequest {
     pub id: u64,
     pub call: Call,
     pub term: u64,
@@ -164,7 +164,7 @@ pub struct RaftNode {
     pub request_snapshot_at: Instant,
     /// Data that the node needs from storage and has not requested yet.
     pub missing: Vec<CacheMiss>,
-    pub forwarded: Vec<ForwardedRequest>,
+    pub forwarded: Vec<LeaderRequest>,
     /// The key that this node introduces if it needs one and knows none.
     pub unused_key: LogKey,
     /// The time from which this node's lock table is complete. See `raft::locks`.

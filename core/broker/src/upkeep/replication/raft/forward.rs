@@ -20,7 +20,7 @@ use crate::state::log::Watermark;
 use crate::state::raft_frame::{RaftPayload, TableMessage};
 use crate::state::refusals::not_supported;
 use crate::state::replication::raft::keys;
-use crate::state::replication::raft::node::ForwardedRequest;
+use crate::state::replication::raft::node::LeaderRequest;
 use crate::state::replication::raft::peers::PeerMessage;
 use crate::state::replication::raft::pending::Row;
 use crate::{Broker, HandlerResult};
@@ -50,7 +50,7 @@ impl<S: Store> Broker<S> {
         let forward = node.encode_frame(RaftPayload::Tables(TableMessage::Forward { id, frame: &frame }));
         node.peers.enqueue(leader, PeerMessage::Encoded(forward));
         let deadline = self.now.mono.plus_ms(self.config.slave_timeout);
-        node.forwarded.push(ForwardedRequest { id, call, term: node.meta.term, deadline, end: None });
+        node.forwarded.push(LeaderRequest { id, call, term: node.meta.term, deadline, end: None });
         self.advance();
         Ok(None)
     }
@@ -134,10 +134,8 @@ impl<S: Store> Broker<S> {
         let Some(node) = self.replication.raft.as_mut().filter(|node| !node.forwarded.is_empty()) else { return };
         let (term, now) = (node.meta.term, self.now.mono);
         // In another term, a different entry may end at the same position.
-        let is_done =
-            |request: &ForwardedRequest| request.term == term && request.end.is_some_and(|end| end <= committed);
-        let is_over =
-            |request: &mut ForwardedRequest| is_done(request) || request.term != term || request.deadline <= now;
+        let is_done = |request: &LeaderRequest| request.term == term && request.end.is_some_and(|end| end <= committed);
+        let is_over = |request: &mut LeaderRequest| is_done(request) || request.term != term || request.deadline <= now;
         for request in node.forwarded.extract_if(.., is_over).collect::<Vec<_>>() {
             self.finish(request.call, if is_done(&request) { Ok(Some(Reply::Done)) } else { Err(not_committed()) });
             self.close_if_revoked(request.call.conn);

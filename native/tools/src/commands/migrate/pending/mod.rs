@@ -45,7 +45,7 @@ pub(super) struct Pending {
     messages: OrdMap<Route, Vec<Entry>>,
     /// The identity of every message that has been pending during the run.
     seen: OrdSet<u64>,
-    readers: OrdMap<String, read::Progress>,
+    readers: OrdMap<String, read::ReadProgress>,
     /// The reasons why a kind of message may be incomplete.
     unknown: OrdSet<(Risk, String)>,
     /// The last scan of each broker's timer topic: that of an earlier run, until this run has read the topic.
@@ -57,7 +57,7 @@ pub(super) struct Pending {
 struct Route {
     topic: String,
     queue: QueueId,
-    state: State,
+    state: PendingState,
     /// All retries are for their group's own retry topic. A Skylark broker passes them on to pop consumers.
     target: String,
     target_queue: i32,
@@ -66,7 +66,7 @@ struct Route {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum State {
+enum PendingState {
     /// In a retry or dead-letter topic.
     Arrived,
     Delayed,
@@ -91,7 +91,7 @@ impl Route {
         match (self.target.strip_prefix(RETRY_PREFIX), self.target.strip_prefix(DLQ_PREFIX)) {
             (Some(group), _) => (Risk::Retries, group),
             (_, Some(group)) => (Risk::DeadLetters, group),
-            _ if self.state == State::Uncommitted => (Risk::Transactions, &self.target),
+            _ if self.state == PendingState::Uncommitted => (Risk::Transactions, &self.target),
             _ => (Risk::Delayed, &self.target),
         }
     }
@@ -161,7 +161,7 @@ impl Pending {
             let entries: Vec<_> = entries.iter().copied().filter(|entry| !canceled.contains(&entry.key)).collect();
             let target = (&route.target, &route.queue.0, route.target_queue);
             for entry in &entries {
-                if route.state == State::Arrived {
+                if route.state == PendingState::Arrived {
                     arrivals.entry((target, entry.identity)).or_default().push(entry.due);
                 } else {
                     earliest.entry(target).and_modify(|due: &mut i64| *due = entry.due.min(*due)).or_insert(entry.due);
@@ -182,7 +182,7 @@ impl Pending {
             });
             scan.await?;
         }
-        for (route, entries) in remaining.iter_mut().filter(|(route, _)| route.state != State::Arrived) {
+        for (route, entries) in remaining.iter_mut().filter(|(route, _)| route.state != PendingState::Arrived) {
             entries.retain(|entry| {
                 let times = arrivals.get_mut(&((&route.target, &route.queue.0, route.target_queue), entry.identity));
                 times.and_then(|times| times.pop_if(|at| *at >= entry.due - EARLY_MS)).is_none()

@@ -16,7 +16,7 @@ use skylark_core::wire::request::{Admin, Request};
 use skylark_file_store::apache_pops::{self, Pop, REVIVE_GROUP, REVIVE_PREFIX};
 use skylark_store::timer::TimerCheckpoint;
 
-use super::{Entry, HALF_TOPIC, Pending, Route, State, TimerScan};
+use super::{Entry, HALF_TOPIC, Pending, PendingState, Route, TimerScan};
 use crate::commands::migrate::Result;
 use crate::commands::migrate::inventory::{Inventory, Master};
 use crate::commands::migrate::report::Risk;
@@ -36,7 +36,7 @@ const UNREADABLE: [(&str, Risk, &str); 3] = [
 
 /// The state of the reads from one broker.
 #[derive(Default)]
-pub(super) struct Progress {
+pub(super) struct ReadProgress {
     ends: OrdMap<(String, i32), i64>,
     /// The checkpoint at the first read.
     timers: Option<TimerCheckpoint>,
@@ -51,7 +51,7 @@ struct Reader<'a> {
     source: &'a Inventory,
     master: &'a Master,
     pending: &'a mut Pending,
-    progress: Progress,
+    progress: ReadProgress,
 }
 
 impl Pending {
@@ -82,7 +82,7 @@ impl Pending {
                     if record.queue_offset >= queue.stored.end
                         || queue.pending.iter().any(|it| it.contains(&record.queue_offset))
                     {
-                        reader.add(record, State::Arrived, &topic, record.stored_at.0, 0);
+                        reader.add(record, PendingState::Arrived, &topic, record.stored_at.0, 0);
                     }
                 });
                 results.push((Risk::DeadLetters, scan.await));
@@ -121,7 +121,7 @@ impl Reader<'_> {
         self.source.committed(topic, group, &(self.master.broker.name.clone(), id))
     }
 
-    fn add(&mut self, record: &Record<'_>, state: State, target: &str, due: i64, key: u64) {
+    fn add(&mut self, record: &Record<'_>, state: PendingState, target: &str, due: i64, key: u64) {
         let get = |name| properties::get(record.properties, name);
         let mut route = Route {
             topic: record.topic.into(),
@@ -133,8 +133,8 @@ impl Reader<'_> {
         };
         let retry_group = self.retry_group(target);
         if let Some(group) = retry_group.or_else(|| target.strip_prefix(DLQ_PREFIX)) {
-            let is_original = state == State::InFlight && !record.topic.starts_with(RETRY_PREFIX);
-            let named = get(RETRY_TOPIC).filter(|_| !is_original).unwrap_or(if state == State::Delayed {
+            let is_original = state == PendingState::InFlight && !record.topic.starts_with(RETRY_PREFIX);
+            let named = get(RETRY_TOPIC).filter(|_| !is_original).unwrap_or(if state == PendingState::Delayed {
                 target
             } else {
                 record.topic
@@ -175,7 +175,7 @@ impl Reader<'_> {
         let scan = self.scan(HALF_TOPIC, 0, half, |reader, record| {
             let key = identity(real_topic(record), record);
             reader.progress.halves.insert(record.queue_offset, key);
-            reader.add(record, State::Uncommitted, real_topic(record), record.stored_at.0, key);
+            reader.add(record, PendingState::Uncommitted, real_topic(record), record.stored_at.0, key);
         });
         scan.await?;
         let is_skylark = self.master.is_skylark();
@@ -202,7 +202,7 @@ impl Reader<'_> {
                 self.scan(SCHEDULE_TOPIC, level - 1, delivered.get(&level).copied().unwrap_or(0), |reader, record| {
                     reader.add(
                         record,
-                        State::Delayed,
+                        PendingState::Delayed,
                         real_topic(record),
                         record.stored_at.0 + levels.delay(level as usize),
                         0,
@@ -250,7 +250,9 @@ impl Reader<'_> {
         let key = |name: Option<String>| hash((name, slot_of(due.out_ms)));
         match recall_target(record.properties) {
             None if real_topic(record).starts_with(REVIVE_PREFIX) => self.add_pop_event(record),
-            None => self.add(record, State::Delayed, real_topic(record), due.at, key(recall_key(record.properties))),
+            None => {
+                self.add(record, PendingState::Delayed, real_topic(record), due.at, key(recall_key(record.properties)))
+            }
             target => _ = self.progress.canceled.insert(key(target)),
         }
     }
@@ -279,14 +281,14 @@ impl Reader<'_> {
             .pending
             .messages
             .iter()
-            .filter(|(route, _)| route.state == State::InFlight && route.queue.0 == master.broker.name);
+            .filter(|(route, _)| route.state == PendingState::InFlight && route.queue.0 == master.broker.name);
         let mut known: OrdSet<_> = in_flight.flat_map(|(_, entries)| entries).map(|entry| entry.key).collect();
         for Pop { group, topic, queue_id, offset, visible_at, key, .. } in std::mem::take(&mut self.progress.pops) {
             if !self.progress.canceled.contains(&key) && known.insert(key) {
                 let (queue, end) = ((master.broker.name.clone(), queue_id), offset + 1);
                 let scan = source.scan(&topic, &queue, offset..end, |record| {
                     let retry = Record { reconsume_times: record.reconsume_times + 1, ..*record };
-                    self.add(&retry, State::InFlight, &format!("{RETRY_PREFIX}{group}"), visible_at, key);
+                    self.add(&retry, PendingState::InFlight, &format!("{RETRY_PREFIX}{group}"), visible_at, key);
                 });
                 scan.await?;
             }
@@ -298,7 +300,7 @@ impl Reader<'_> {
         for id in 0..queues {
             let first = self.retry_group(topic).and_then(|group| self.committed(topic, group, id)).unwrap_or(0);
             self.scan(topic, id, first, |reader, record| {
-                reader.add(record, State::Arrived, topic, record.stored_at.0, 0);
+                reader.add(record, PendingState::Arrived, topic, record.stored_at.0, 0);
             })
             .await?;
         }

@@ -10,7 +10,7 @@ use skylark_core::record::{NewRecord, Record, properties as p};
 use skylark_core::wire::names::DRAIN_TOPIC;
 use skylark_core::wire::request::{Admin, Body, QueueRef, Request};
 
-use super::{Entry, HALF_TOPIC, Moved, Pending, Route, State};
+use super::{Entry, HALF_TOPIC, Moved, Pending, PendingState, Route};
 use crate::commands::migrate::copy::{Lanes, find_lane};
 use crate::commands::migrate::inventory::QueueId;
 use crate::commands::migrate::plan::Plan;
@@ -168,7 +168,7 @@ fn place(Migration { destination, .. }: &Migration, lanes: &Lanes, route: &Route
 fn properties(name: &str, record: &Record<'_>, route: &Route, entry: &Entry, queue_id: i32) -> String {
     let (queue_id, out_ms) = (queue_id.to_string(), TimerDeadline::relative(entry.due).out_ms.to_string());
     // This property also keeps a delivered timer message from waiting again when a client sends it back.
-    let out_ms = if matches!(route.state, State::Delayed | State::InFlight) {
+    let out_ms = if matches!(route.state, PendingState::Delayed | PendingState::InFlight) {
         Some(&*out_ms)
     } else {
         p::get(record.properties, p::TIMER_OUT_MS)
@@ -176,7 +176,7 @@ fn properties(name: &str, record: &Record<'_>, route: &Route, entry: &Entry, que
     let mut added = vec![(MIGRATED_BY, name)];
     added.extend(out_ms.map(|ms| (p::TIMER_OUT_MS, ms)));
     added.extend((route.origin != route.target).then_some((p::RETRY_TOPIC, &*route.origin)));
-    if route.state != State::Arrived {
+    if route.state != PendingState::Arrived {
         added.extend([(p::REAL_TOPIC, &*route.target), (p::REAL_QID, &*queue_id)]);
     }
     let kept =
@@ -186,10 +186,10 @@ fn properties(name: &str, record: &Record<'_>, route: &Route, entry: &Entry, que
 
 fn convert<'a>(record: &Record<'a>, route: &'a Route, properties: &'a str) -> NewRecord<'a> {
     let topic = match route.state {
-        State::Arrived => &route.target,
-        State::Uncommitted => HALF_TOPIC,
-        State::Delayed | State::InFlight => DRAIN_TOPIC,
+        PendingState::Arrived => &route.target,
+        PendingState::Uncommitted => HALF_TOPIC,
+        PendingState::Delayed | PendingState::InFlight => DRAIN_TOPIC,
     };
-    let reconsume_times = record.reconsume_times + i32::from(route.state == State::InFlight);
+    let reconsume_times = record.reconsume_times + i32::from(route.state == PendingState::InFlight);
     NewRecord { topic, queue_id: 0, reconsume_times, ..NewRecord::from_record(record, properties) }
 }
