@@ -113,7 +113,8 @@ impl Invocation {
         view: &CatalogView,
         item: Option<(Kind, &str)>,
     ) -> Result<Vec<Arc<Row>>, CommandError> {
-        let (kind, name) = (item.map_or("", |(kind, _)| kind.name()), item.map(|(_, name)| name));
+        let kind = item.map_or("", |(kind, _)| kind.name());
+        let name = item.map(|(_, name)| name);
         for address in [view.owner()].into_iter().chain(view.members()).filter_map(|name| view.master(name)) {
             let response = self.request(address, &Request::Catalog(CatalogRequest::Rows { kind, name })).await?;
             let file = CatalogFile::decode(&response.body)?;
@@ -194,7 +195,8 @@ mod tests {
     fn the_catalog_of_most_servers_prevails() {
         let statuses = [("", 0), ("", 0), ("own", 2), ("own", 1), ("foreign", 9)].map(|(id, version)| {
             let mut status = CatalogStatus::default();
-            (status.stamp.head.id, status.stamp.version) = (id.into(), version);
+            status.stamp.head.id = id.into();
+            status.stamp.version = version;
             status
         });
         assert_eq!(prevailing(&statuses.each_ref()), Some(&statuses[2]));

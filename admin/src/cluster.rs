@@ -14,7 +14,8 @@ async fn runtime_info(cmd: &Invocation, address: &str) -> Result<Map<String, Val
 }
 
 pub(super) async fn list(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
-    let (info, cluster_filter) = (cmd.clusters().await?, cmd.get("clusterName"));
+    let info = cmd.clusters().await?;
+    let cluster_filter = cmd.get("clusterName");
     let mut rows = Vec::new();
     for broker in info.brokers.iter().filter(|broker| cluster_filter.is_none_or(|cluster| broker.cluster == cluster)) {
         for (id, address) in &broker.addresses {
@@ -57,7 +58,8 @@ async fn by_master(
     cmd: &Invocation,
     read: impl AsyncFn(&str) -> Result<Value, CommandError>,
 ) -> Result<CommandOutput, CommandError> {
-    let (masters, mut by_broker) = (cmd.masters().await?, Map::new());
+    let masters = cmd.masters().await?;
+    let mut by_broker = Map::new();
     if let [(_, address)] = &masters[..] {
         return read(address).await.map(CommandOutput::Value);
     }
@@ -82,10 +84,12 @@ pub(super) async fn broker_config(cmd: &Invocation) -> Result<CommandOutput, Com
 }
 
 pub(super) async fn update_broker_config(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
-    let (key, value) = (cmd.require("key")?, cmd.require("value")?);
+    let key = cmd.require("key")?;
+    let value = cmd.require("value")?;
     let text = format!("{key}={value}\n");
     let request = Request::Admin(Admin::UpdateConfig { properties: Body(text.as_bytes()) });
-    let (mut fan_out, mut reached) = (FanOut::to_brokers(cmd).await?, Vec::new());
+    let mut fan_out = FanOut::to_brokers(cmd).await?;
+    let mut reached = Vec::new();
     fan_out.use_catalog(cmd, Scope::Settings).await?;
     for Target { name, address } in std::mem::take(&mut fan_out.targets) {
         match fan_out.send(cmd, &address, &request).await {
@@ -170,7 +174,8 @@ fn format_member(member: &Value) -> String {
 }
 
 pub(super) async fn add_member(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
-    let (address, member) = (cmd.require("brokerAddr")?, cmd.require("member")?);
+    let address = cmd.require("brokerAddr")?;
+    let member = cmd.require("member")?;
     cmd.send_change(address, &Request::AddMember { member }).await?;
     Ok(CommandOutput::Done(format!(
         "added {member} to the Raft group of {address}; start the new node with an empty store directory and with all nodes listed in peers or dLegerPeers"
@@ -178,7 +183,8 @@ pub(super) async fn add_member(cmd: &Invocation) -> Result<CommandOutput, Comman
 }
 
 pub(super) async fn remove_member(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
-    let (address, member) = (cmd.require("brokerAddr")?, cmd.require("member")?);
+    let address = cmd.require("brokerAddr")?;
+    let member = cmd.require("member")?;
     cmd.send_change(address, &Request::RemoveMember { member }).await?;
     Ok(CommandOutput::Done(format!(
         "removed {member} from the Raft group of {address}; also remove it from peers or dLegerPeers"

@@ -63,8 +63,10 @@ impl FanOut {
             fan_out.targets.push(Target { name: address.into(), address: address.into() });
             return Ok(fan_out);
         }
-        let (cluster, registry) = (cmd.get("clusterName"), cmd.registry().await?);
-        (fan_out.namesrvs, fan_out.failed_namesrvs) = (registry.namesrvs, registry.failed_namesrvs);
+        let cluster = cmd.get("clusterName");
+        let registry = cmd.registry().await?;
+        fan_out.namesrvs = registry.namesrvs;
+        fan_out.failed_namesrvs = registry.failed_namesrvs;
         let (selected, others): (Vec<_>, Vec<_>) =
             (registry.brokers.into_iter()).partition(|broker| cluster.is_none_or(|cluster| broker.cluster == cluster));
         if selected.is_empty() {
@@ -156,7 +158,9 @@ impl FanOut {
     pub(crate) async fn use_catalog(&mut self, cmd: &Invocation, scope: Scope<'_>) -> Result<(), CommandError> {
         let covers = |status: &CatalogStatus| status.shares_users || scope == Scope::Settings;
         let Some(view) = self.catalog.clone().filter(|view| covers(&view.status)) else { return Ok(()) };
-        let (mut following, mut unreachable, mut is_owner_foreign) = (Vec::new(), Vec::new(), false);
+        let mut following = Vec::new();
+        let mut unreachable = Vec::new();
+        let mut is_owner_foreign = false;
         for Target { address, .. } in &self.targets {
             match cmd.catalog_status(address, &view.cluster, None).await {
                 Ok(status) if status.stamp.head.id == view.status.stamp.head.id && covers(&status) => {

@@ -60,7 +60,8 @@ pub(super) async fn update(cmd: &Invocation) -> Result<CommandOutput, CommandErr
 }
 
 pub(super) async fn delete(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
-    let (group, clean_offset) = (cmd.require("groupName")?, cmd.parsed("removeOffset", false)?);
+    let group = cmd.require("groupName")?;
+    let clean_offset = cmd.parsed("removeOffset", false)?;
     cmd.require_target()?;
     let (masters, absent) = cmd.masters_and_absent().await?;
     for (_, address) in &masters {
@@ -141,7 +142,10 @@ pub(super) async fn progress(cmd: &Invocation) -> Result<CommandOutput, CommandE
     let mut rows = Vec::new();
     for group in groups {
         // A consumer appears on every broker that it reads from, so client IDs are deduplicated.
-        let (mut clients, mut message_model, mut tps, mut lag) = (OrdSet::new(), json!("offline"), 0.0, 0);
+        let mut clients = OrdSet::new();
+        let mut message_model = json!("offline");
+        let mut tps = 0.0;
+        let mut lag = 0;
         for (_, address) in brokers(cmd, group).await? {
             if let Some(group_info) = connections(cmd, &address, group).await? {
                 clients.extend(members(&group_info).iter().map(|entry| entry["clientId"].to_string()));
@@ -215,7 +219,8 @@ fn member_row(group: &str, member: &Value) -> Vec<Value> {
 const MEMBER_COLUMNS: &[&str] = &["group", "client", "address", "language", "version"];
 
 pub(super) async fn producers(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
-    let (group, mut rows) = (cmd.require("producerGroup")?, Vec::new());
+    let group = cmd.require("producerGroup")?;
+    let mut rows = Vec::new();
     for (_, address) in cmd.topic_masters(cmd.require("topic")?).await? {
         let response = cmd.request(&address, &Request::Admin(Admin::ProducerConnections { group })).await?.json()?;
         rows.extend(members(&response).iter().map(|member| member_row(group, member)));
@@ -233,8 +238,11 @@ pub(super) async fn all_producers(cmd: &Invocation) -> Result<CommandOutput, Com
 }
 
 pub(super) async fn status(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
-    let (group, client_filter) = (cmd.require("consumerGroup")?, cmd.get("clientId"));
-    let (mut rows, mut running_info, mut seen) = (Vec::new(), String::new(), OrdSet::new());
+    let group = cmd.require("consumerGroup")?;
+    let client_filter = cmd.get("clientId");
+    let mut rows = Vec::new();
+    let mut running_info = String::new();
+    let mut seen = OrdSet::new();
     for (_, address) in brokers(cmd, group).await? {
         let Some(group_info) = connections(cmd, &address, group).await? else { continue };
         if let Some(warning) = subscription_conflict(&group_info) {
@@ -273,7 +281,9 @@ pub(crate) fn subscription_conflict(group_info: &Value) -> Option<String> {
 }
 
 pub(super) async fn clone_offsets(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
-    let (from, to, topic) = (cmd.require("srcGroup")?, cmd.require("destGroup")?, cmd.require("topic")?);
+    let from = cmd.require("srcGroup")?;
+    let to = cmd.require("destGroup")?;
+    let topic = cmd.require("topic")?;
     let request = Admin::CloneOffsets { from, to, topic: Some(topic), offline: cmd.parsed("offline", false)? };
     let mut has_offsets = false;
     let brokers = cmd.topic_masters(topic).await?;
@@ -298,7 +308,9 @@ pub(super) async fn clone_offsets(cmd: &Invocation) -> Result<CommandOutput, Com
 }
 
 pub(super) async fn set_mode(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
-    let (topic, group, mode) = (cmd.require("topicName")?, cmd.require("groupName")?, cmd.require("mode")?);
+    let topic = cmd.require("topicName")?;
+    let group = cmd.require("groupName")?;
+    let mode = cmd.require("mode")?;
     cmd.require_target()?;
     if !["PULL", "POP"].contains(&mode) {
         return Err(CommandError::Usage(format!("invalid value {mode:?} for --mode: expected PULL or POP")));
@@ -309,20 +321,23 @@ pub(super) async fn set_mode(cmd: &Invocation) -> Result<CommandOutput, CommandE
     for (_, address) in &masters {
         cmd.send_change(address, &Request::Pop(Pop::SetMode { mode: Body(&body) })).await?;
     }
-    let (name, brokers) = (if mode.pop { "pop" } else { "pull" }, pluralize(masters.len(), "broker"));
+    let name = if mode.pop { "pop" } else { "pull" };
+    let brokers = pluralize(masters.len(), "broker");
     Ok(CommandOutput::Done(format!("group {group} now consumes {topic} in {name} mode on {brokers}")))
 }
 
 /// Resets a consumer group's offsets to the given time or offset, or to the end of the topic if `to_end` is set.
 pub(super) async fn reset(cmd: &Invocation, to_end: bool) -> Result<CommandOutput, CommandError> {
-    let (group, topic) = (cmd.require("group")?, cmd.require("topic")?);
+    let group = cmd.require("group")?;
+    let topic = cmd.require("topic")?;
     if !to_end && cmd.get("timestamp").is_none() && cmd.get("offset").is_none() {
         return Err(CommandError::Usage(
             "missing required flag --timestamp; alternatively, pass --queue and --offset".into(),
         ));
     }
     let timestamp = cmd.parsed("timestamp", -1)?;
-    let (queue_id, offset) = (cmd.parsed("queue", -1)?, cmd.parsed("offset", -1)?);
+    let queue_id = cmd.parsed("queue", -1)?;
+    let offset = cmd.parsed("offset", -1)?;
     let force = cmd.parsed("force", true)?;
     let request = Admin::ResetOffset { group, topic, queue_id: Some(queue_id), offset: Some(offset), timestamp, force };
     let brokers = match cmd.get("broker") {

@@ -166,7 +166,9 @@ pub struct Invocation {
 impl Invocation {
     /// Returns an invocation without flags.
     pub fn new(transport: impl Transport + 'static, namesrvs: Vec<String>, credentials: Option<Credentials>) -> Self {
-        let (flags, planned, notes) = (OrdMap::new(), RefCell::default(), RefCell::default());
+        let flags = OrdMap::new();
+        let planned = RefCell::default();
+        let notes = RefCell::default();
         let transport = Rc::new(transport);
         Self { flags, namesrvs, transport, credentials, dry_run: false, planned, notes, version_4: RefCell::default() }
     }

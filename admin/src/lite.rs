@@ -18,11 +18,13 @@ pub(super) async fn inspect(cmd: &Invocation, name: &str) -> Result<CommandOutpu
         "getParentTopicInfo" => (Lite::ParentInfo { topic }, &[]),
         "getLiteTopicInfo" => (Lite::TopicInfo { topic, lite: cmd.require("liteTopic")? }, &["subscriber"]),
         "getLiteClientInfo" => {
-            let (group, client) = (cmd.require("group")?, cmd.require("clientId")?);
+            let group = cmd.require("group")?;
+            let client = cmd.require("clientId")?;
             (Lite::ClientInfo { topic, group, client, max: None }, &["liteTopicSet"])
         }
         _ => {
-            let (group, top) = (cmd.require("group")?, Some(cmd.parsed("topK", 20)?));
+            let group = cmd.require("group")?;
+            let top = Some(cmd.parsed("topK", 20)?);
             (Lite::GroupInfo { group, lite: cmd.get("liteTopic"), top }, &[])
         }
     };
@@ -31,7 +33,8 @@ pub(super) async fn inspect(cmd: &Invocation, name: &str) -> Result<CommandOutpu
 }
 
 pub(super) async fn dispatch(cmd: &Invocation) -> Result<CommandOutput> {
-    let (topic, group) = (cmd.require("parentTopic")?, cmd.require("group")?);
+    let topic = cmd.require("parentTopic")?;
+    let group = cmd.require("group")?;
     let mut brokers = cmd.topic_masters(topic).await?;
     if let Some(wanted) = cmd.get("brokerName") {
         brokers.retain(|(name, _)| name == wanted);

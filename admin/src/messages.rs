@@ -89,8 +89,10 @@ pub(super) async fn by_key(cmd: &Invocation) -> Result<CommandOutput, CommandErr
 }
 
 pub(super) async fn by_offset(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
-    let (topic, broker) = (cmd.require("topic")?, cmd.require("brokerName")?);
-    let (queue_id, offset) = (cmd.parsed("queueId", 0)?, cmd.parsed("offset", 0)?);
+    let topic = cmd.require("topic")?;
+    let broker = cmd.require("brokerName")?;
+    let queue_id = cmd.parsed("queueId", 0)?;
+    let offset = cmd.parsed("offset", 0)?;
     let brokers = cmd.topic_brokers(topic, BrokerData::master_or_slave).await?;
     let Some((_, address)) = brokers.iter().find(|(name, _)| name == broker) else {
         return Err(CommandError::Failed(format!(

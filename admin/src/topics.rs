@@ -139,7 +139,8 @@ pub(super) async fn update(cmd: &Invocation) -> Result<CommandOutput, CommandErr
         let queues = change.read_queues.map_or(DEFAULT_QUEUES, |read| read.min(DEFAULT_QUEUES));
         plain_config(topic, queues, READ_WRITE)
     });
-    let (mut unreadable, mut results) = (0, OrdMap::<_, usize>::new());
+    let mut unreadable = 0;
+    let mut results = OrdMap::<_, usize>::new();
     for (before, broker) in &targets {
         let mut config = updated_config(before.as_ref().unwrap_or(&template), &change);
         for (bit, is_set) in sys_flags {
@@ -161,7 +162,8 @@ pub(super) async fn update(cmd: &Invocation) -> Result<CommandOutput, CommandErr
     }
     extend_to_absent(cmd, &absent, topic, &change, true).await;
     let describe = |((read, write, perm), brokers): ((i32, i32, i32), usize)| {
-        let (write, brokers) = (pluralize(write, "write queue"), pluralize(brokers, "broker"));
+        let write = pluralize(write, "write queue");
+        let brokers = pluralize(brokers, "broker");
         format!("{read} read and {write} (permission {perm}) on {brokers}")
     };
     let results: Vec<_> = results.into_iter().map(describe).collect();
@@ -181,8 +183,10 @@ fn updated_config(before: &TopicConfig, change: &TopicChange) -> TopicConfig {
 }
 
 pub(super) async fn update_perm(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
-    let (topic, perm) = (cmd.require("topic")?, cmd.parsed("perm", 6)?);
-    let ((masters, absent), mut changed) = (cmd.masters_and_absent().await?, 0);
+    let topic = cmd.require("topic")?;
+    let perm = cmd.parsed("perm", 6)?;
+    let (masters, absent) = cmd.masters_and_absent().await?;
+    let mut changed = 0;
     for (_, address) in masters {
         if let Some(config) = cmd.topic_configs(&address).await?.into_iter().find(|config| config.name == topic) {
             let config = TopicConfig { perm, ..settings_of(config) };
@@ -208,7 +212,8 @@ async fn extend_to_absent(cmd: &Invocation, absent: &OrdSet<String>, topic: &str
 }
 
 pub(super) async fn delete(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
-    let (topic, cluster) = (cmd.require("topic")?, cmd.require("clusterName")?);
+    let topic = cmd.require("topic")?;
+    let cluster = cmd.require("clusterName")?;
     let (masters, absent) = cmd.masters_and_absent().await?;
     for (_, address) in masters {
         cmd.send_change(&address, &Request::Admin(Admin::DeleteTopic { topic })).await?;
@@ -264,7 +269,9 @@ pub(super) async fn queue(cmd: &Invocation) -> Result<CommandOutput, CommandErro
         Some(address) => address.to_owned(),
         None => cmd.topic_masters(topic).await?.into_iter().next().map(|(_, at)| at).unwrap_or_default(),
     };
-    let (queue_id, index, count) = (cmd.parsed("queue", 0)?, cmd.parsed("index", 0)?, cmd.parsed("count", 10)?);
+    let queue_id = cmd.parsed("queue", 0)?;
+    let index = cmd.parsed("index", 0)?;
+    let count = cmd.parsed("count", 10)?;
     let request = Admin::Queue { topic, queue_id, index, count, group: None };
     let response = cmd.request(&address, &Request::Admin(request)).await?.json()?;
     let min = response["minQueueIndex"].as_i64().unwrap_or(0);

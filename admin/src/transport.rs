@@ -137,10 +137,9 @@ impl crate::Invocation {
             && !self.version_4.borrow().is_empty()
             && (is_old() || send(&Request::ClusterInfo).await?.is_version_4)
         {
-            let (code, error_message) = (
-                Code::REQUEST_CODE_NOT_SUPPORTED,
-                format!("{address} runs Apache RocketMQ 4, which lacks {}", request_name(request.code())),
-            );
+            let code = Code::REQUEST_CODE_NOT_SUPPORTED;
+            let error_message =
+                format!("{address} runs Apache RocketMQ 4, which lacks {}", request_name(request.code()));
             return Ok(AdminResponse { code, body: Vec::new(), field: None, error_message, is_version_4: true });
         }
         send(request).await

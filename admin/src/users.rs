@@ -49,8 +49,10 @@ pub(crate) async fn change_servers(cmd: &Invocation, name: &str) -> Result<Vec<S
     let resources = list("resources");
     let policies =
         json!({ "policies": [{ "policyType": "Custom", "entries": resources.iter().map(entry).collect::<Vec<_>>() }] });
-    let (user, policies) = (Value::Object(user).to_string(), policies.to_string());
-    let (user, policies) = (Body(user.as_bytes()), Body(policies.as_bytes()));
+    let user = Value::Object(user).to_string();
+    let policies = policies.to_string();
+    let user = Body(user.as_bytes());
+    let policies = Body(policies.as_bytes());
     let target = subject(cmd, name)?;
     let requests = match name {
         "createUser" => vec![Auth::CreateUser { name: target, user }],
@@ -78,7 +80,8 @@ pub(crate) async fn change_servers(cmd: &Invocation, name: &str) -> Result<Vec<S
     let only_disables = name == "updateUser" && user.0.eq_ignore_ascii_case(br#"{"userStatus":"disable"}"#);
     let is_lockout = only_disables || matches!(name, "deleteUser" | "disconnectUser");
     fan_out.use_catalog(cmd, if is_lockout { Scope::Lockout } else { Scope::User }).await?;
-    let (mut reached, mut unneeded) = (Vec::new(), Vec::new());
+    let mut reached = Vec::new();
+    let mut unneeded = Vec::new();
     let mut targets = std::mem::take(&mut fan_out.targets).into_iter();
     while let Some(Target { name, address }) = targets.next() {
         match apply(cmd, &fan_out, &address, &requests).await {
@@ -190,11 +193,14 @@ pub(super) async fn acls(cmd: &Invocation, single: bool) -> Result<CommandOutput
         json!(texts.unwrap_or_default())
     };
     let row = |broker: &str, acl: Value| {
-        let (subject, mut rows) = (&acl["subject"], Vec::new());
+        let subject = &acl["subject"];
+        let mut rows = Vec::new();
         for policy in acl["policies"].as_array().into_iter().flatten() {
             for entry in policy["entries"].as_array().into_iter().flatten() {
-                let (actions, source_ips) = (text(&entry["actions"]), text(&entry["sourceIps"]));
-                let (kind, resource) = (policy["policyType"].clone(), entry["resource"].clone());
+                let actions = text(&entry["actions"]);
+                let source_ips = text(&entry["sourceIps"]);
+                let kind = policy["policyType"].clone();
+                let resource = entry["resource"].clone();
                 rows.push(vec![
                     json!(broker),
                     subject.clone(),

@@ -161,7 +161,9 @@ impl Admin {
         stored: RangeInclusive<Unix>,
         max: usize,
     ) -> Result<Vec<Message>, ClientError> {
-        let (topic, key, (from, to)) = (topic.to_owned(), key.to_owned(), stored.into_inner());
+        let topic = topic.to_owned();
+        let key = key.to_owned();
+        let (from, to) = stored.into_inner();
         let request = AdminRequest::QueryMessages { topic, key, unique, from, to, max };
         self.call(request, |response| match response {
             AdminResponse::Messages(messages) => Some(messages.iter().map(Received::to_message).collect()),

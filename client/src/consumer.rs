@@ -64,7 +64,9 @@ impl ConsumerBuilder {
     /// Sets the start position of a group that has no committed offset in the topic. By default, a group starts at the
     /// first message, and a reader or a [broadcast](Self::broadcast) consumer receives only new messages.
     pub fn from(mut self, from: StartFrom) -> Self {
-        (self.options.from, self.offset, self.handling.has_default_start) = (from, None, false);
+        self.options.from = from;
+        self.offset = None;
+        self.handling.has_default_start = false;
         self
     }
 
@@ -152,14 +154,16 @@ impl ConsumerBuilder {
     /// Filters messages with an SQL condition instead of tags, such as `price > 5 AND TAGS = 'fruit'`. The broker must
     /// have `enablePropertyFilter` set.
     pub fn sql(mut self, condition: &str) -> Self {
-        (self.options.tags, self.options.sql) = (condition.to_owned(), true);
+        condition.clone_into(&mut self.options.tags);
+        self.options.sql = true;
         self
     }
 
     /// Sets the queue allocation strategy. All members of the group must use the same one. Defaults to
     /// [`Allocation::Average`].
     pub fn allocation(mut self, allocation: Allocation) -> Self {
-        (self.options.allocation, self.allocator) = (allocation, None);
+        self.options.allocation = allocation;
+        self.allocator = None;
         self
     }
 
@@ -413,7 +417,8 @@ impl Stream for Consumer {
 
 impl Drop for Consumer {
     fn drop(&mut self) {
-        let (shared, id) = (&self.handle.shared, self.id);
+        let shared = &self.handle.shared;
+        let id = self.id;
         let has_handlers = shared.with(|state, now| {
             shutdown::stop_fetching(state, now, id);
             state.inboxes.get(&id).is_some_and(|inbox| !inbox.ended && !inbox.handlers.is_empty())

@@ -177,7 +177,8 @@ impl Shared {
     /// Runs `f` on the locked state, then processes all outputs and events that the state machine produces.
     pub(crate) fn with<R>(self: &Arc<Self>, f: impl FnOnce(&mut State, Now) -> R) -> R {
         let mut state = self.lock();
-        let (result, mut sent) = (f(&mut state, self.clock.now()), Vec::new());
+        let result = f(&mut state, self.clock.now());
+        let mut sent = Vec::new();
         loop {
             if let Some(output) = state.machine.poll_output() {
                 self.handle_output(&mut state, output);
@@ -290,7 +291,8 @@ impl Shared {
                 }
             }
             Event::Assigned { consumer, queues } => state.update_inbox(consumer, |inbox, _| {
-                (inbox.assigned, inbox.joined) = (Some(queues), true);
+                inbox.assigned = Some(queues);
+                inbox.joined = true;
             }),
             Event::Revoking { consumer, queue } => state.update_inbox(consumer, |inbox, machine| {
                 inbox.release(machine, self.clock.now(), consumer, |source| covers(&queue, source));
@@ -304,7 +306,8 @@ impl Shared {
             }
             Event::Warning { text, .. } => warn!("{text}"),
             Event::ConsumerError { consumer, error } => state.update_inbox(consumer, |inbox, _| {
-                (inbox.error, inbox.trouble) = (Some(error.clone()), Some(error));
+                inbox.error = Some(error.clone());
+                inbox.trouble = Some(error);
             }),
             Event::ConsumerRecovered { consumer } => state.update_inbox(consumer, |inbox, _| inbox.trouble = None),
             Event::Unsubscribed { consumer } => state.update_inbox(consumer, |inbox, _| {

@@ -73,7 +73,8 @@ impl Producer {
     pub async fn send(&self, message: OutgoingMessage) -> Result<SendResult, ClientError> {
         // This does not call `send_one`. Each nested future holds another copy of the message, and with thousands of
         // sends in flight, the size of the future decides how many of them fit in the CPU's cache.
-        let (accepted, permit) = (self.accept()?, self.permit().await);
+        let accepted = self.accept()?;
+        let permit = self.permit().await;
         let start = |machine: &mut Client, now| machine.send(now, &self.group, message, &SendOptions::default());
         let pending = self.start_send(accepted, permit, start)?;
         pending.await?.0.pop().ok_or_else(closed_error)
@@ -146,8 +147,10 @@ impl Producer {
         messages: &[OutgoingMessage],
         options: &SendOptions,
     ) -> Result<Vec<SendResult>, ClientError> {
-        let (accepted, mut options) = (self.accept()?, options.clone());
-        let (mut results, mut count) = (Vec::<SendResult>::with_capacity(messages.len()), messages.len());
+        let accepted = self.accept()?;
+        let mut options = options.clone();
+        let mut results = Vec::<SendResult>::with_capacity(messages.len());
+        let mut count = messages.len();
         loop {
             let rest = &messages[results.len()..];
             let part = &rest[..count.min(rest.len())];
@@ -171,7 +174,8 @@ impl Producer {
     pub async fn queues(&self, topic: &str) -> Result<Vec<MessageQueue>, ClientError> {
         let route = Admin::new(self.handle.clone()).route(topic).await?;
         let expand = |data: &QueueData| {
-            let (topic, broker): (Arc<str>, Arc<str>) = (Arc::from(topic), Arc::from(&*data.broker));
+            let topic: Arc<str> = Arc::from(topic);
+            let broker: Arc<str> = Arc::from(&*data.broker);
             (0..data.write_queues).map(move |id| MessageQueue { topic: topic.clone(), broker: broker.clone(), id })
         };
         let mut queues: Vec<_> = route.queues.iter().filter(|data| data.perm & WRITE != 0).flat_map(expand).collect();
@@ -207,7 +211,8 @@ impl Producer {
     /// # Errors
     /// [`ErrorKind::Refused`] if the message is already due, or if the broker has recall disabled.
     pub async fn recall(&self, sent: &SendResult, handle: &str) -> Result<(), ClientError> {
-        let (topic, broker) = (sent.queue.topic.to_string(), sent.queue.broker.to_string());
+        let topic = sent.queue.topic.to_string();
+        let broker = sent.queue.broker.to_string();
         self.admin_call(AdminRequest::Recall { topic, broker, handle: handle.to_owned() }).await
     }
 
@@ -252,7 +257,8 @@ impl Producer {
     /// # Errors
     /// [`ErrorKind::Timeout`] if no reply arrives in time, and otherwise as for [`Self::send`].
     pub async fn request(&self, message: OutgoingMessage, timeout: Duration) -> Result<Message, ClientError> {
-        let (shared, id) = (&self.handle.shared, format!("{:016x}", seed()));
+        let shared = &self.handle.shared;
+        let id = format!("{:016x}", seed());
         let (waiter, reply) = oneshot::channel();
         let client_id = shared.inspect(|state| {
             state.requests.insert(id.clone(), waiter);
@@ -320,7 +326,8 @@ impl Producer {
         permit: Option<SemaphorePermit<'s>>,
         start: impl FnOnce(&mut Client, Now) -> Result<SendId, ClientError>,
     ) -> Result<PendingSend<'s>, ClientError> {
-        let (shared, (waiter, outcome)) = (&self.handle.shared, oneshot::channel());
+        let shared = &self.handle.shared;
+        let (waiter, outcome) = oneshot::channel();
         let id = shared.with(|state, now| {
             let id = start(&mut state.machine, now)?;
             state.sends.insert(id, waiter);

@@ -154,7 +154,8 @@ impl Consumer {
         options.check()?;
         self.handle.shared.with(|state, _| state.machine.set_concurrency(self.id, options.concurrency));
         self.ack_last();
-        let (handler, options) = (Arc::new(handler), Arc::new(options));
+        let handler = Arc::new(handler);
+        let options = Arc::new(options);
         loop {
             // A backlog must not starve the other branches of a `select!`, such as a shutdown signal.
             tokio::task::coop::consume_budget().await;

@@ -30,7 +30,9 @@ pub(crate) fn close_client(shared: &Arc<Shared>, limit: Duration) {
         }
         consumers
     });
-    let (runtime, shared, started) = (&shared.runtime, shared.clone(), Instant::now());
+    let runtime = &shared.runtime;
+    let shared = shared.clone();
+    let started = Instant::now();
     runtime.spawn(async move {
         finish_handlers(&shared, &consumers, limit).await;
         let _ = timeout(limit.saturating_sub(started.elapsed()), finish_sends(&shared)).await;

@@ -174,7 +174,8 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn frames_of_tasks_that_are_ready_together_share_a_write() {
-        let (writes, (queue, frames)) = (Writes::default(), mpsc::unbounded_channel());
+        let writes = Writes::default();
+        let (queue, frames) = mpsc::unbounded_channel();
         let writer = tokio::spawn(write_all(writes.clone(), frames, || (), || true));
         tokio::spawn(async move {
             for queue in vec![queue; 20] {

@@ -14,7 +14,8 @@ use crate::sorted;
 /// queue.
 pub fn average<'a, Q>(queues: &'a [Q], members: &[&str], me: &str) -> &'a [Q] {
     let Some(i) = members.iter().position(|m| *m == me) else { return &[] };
-    let (n, c) = (queues.len(), members.len());
+    let n = queues.len();
+    let c = members.len();
     let extra = n % c;
     let size = if n <= c { 1 } else { n / c + usize::from(i < extra) };
     let start = if i < extra { i * size } else { i * size + extra };

@@ -208,7 +208,8 @@ impl RetentionPolicy {
 
     /// Decides which segments to delete and whether to reject sends.
     pub fn evaluate(&self, input: &RetentionInput<'_>) -> RetentionDecision {
-        let (log, queues) = (self.pressure(input.usage.log), self.pressure(input.usage.queues));
+        let log = self.pressure(input.usage.log);
+        let queues = self.pressure(input.usage.queues);
         let full = match (log, queues) {
             (DiskPressure::Warning, _) | (DiskPressure::Normal, DiskPressure::Warning) => Some(true),
             (DiskPressure::Forced, _) => None,

@@ -129,7 +129,8 @@ impl Session {
     /// operator token.
     pub fn authenticate(&mut self, access: &Arc<AccessControl>, peer_ip: IpAddr, is_operator: bool, buf: &[u8]) {
         let new = || {
-            let (access, principals) = (Arc::clone(access), Vec::new());
+            let access = Arc::clone(access);
+            let principals = Vec::new();
             Box::new(AuthState { access, peer_ip, principals, is_operator, token: None, authenticated: false })
         };
         let auth = self.auth.get_or_insert_with(new);

@@ -355,7 +355,8 @@ pub fn update<C: Clone>(
 ) -> Result<Vec<&'static str>, Refusal> {
     let invalid = |reason: String| Refusal::new(Code::INVALID_PARAMETER, reason);
     let text = core::str::from_utf8(text).map_err(|_| invalid("the settings are not valid UTF-8".into()))?;
-    let (mut updated, mut keys) = (config.clone(), Vec::new());
+    let mut updated = config.clone();
+    let mut keys = Vec::new();
     for Property { key, value, .. } in properties(text) {
         let Some(setting) = find(settings, &key).filter(|setting| setting.live) else {
             let live: Vec<&str> = settings.iter().filter(|setting| setting.live).map(|setting| setting.key).collect();

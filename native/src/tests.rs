@@ -163,8 +163,12 @@ fn flush_does_not_wait_for_queue_writes_or_index_queries() {
     // This test covers guarantee DUR-1.
     let queue_write = StoreRequest::WriteUnits { runs: vec![], light: LightWrite::default(), flush: true };
     let query = |n| {
-        let (start, end) = (Unix(0), Unix(i64::MAX));
-        let (topic, key, max, catch_up_to) = ("T".into(), format!("{n}"), 1, LogPos(0));
+        let start = Unix(0);
+        let end = Unix(i64::MAX);
+        let topic = "T".into();
+        let key = format!("{n}");
+        let max = 1;
+        let catch_up_to = LogPos(0);
         StoreRequest::Load { id: LoadId(n), miss: CacheMiss::Index { topic, key, start, end, max, catch_up_to } }
     };
     for earlier_requests in [vec![queue_write], (0..100).map(query).collect()] {
@@ -209,7 +213,9 @@ fn inline_flush_runs_on_its_connection_or_the_io_queue() {
     let (_sender, never_flushed) = mpsc::sync_channel(1);
     let storage = Arc::new(FlushFirst { flush, flushed: Mutex::new(never_flushed), done });
     let engine = Engine::start(TestMachine::default(), Some(storage), true, Clock::default(), None, Box::new(|_| ()));
-    let (conn, mut last_iteration, mut outbound) = (ConnId(1), 0, Vec::new());
+    let conn = ConnId(1);
+    let mut last_iteration = 0;
+    let mut outbound = Vec::new();
     let mut request_flush = || {
         let effects =
             engine.with_machine_for(conn, &mut last_iteration, &mut outbound, |machine: &mut TestMachine, _| {
@@ -223,7 +229,8 @@ fn inline_flush_runs_on_its_connection_or_the_io_queue() {
         );
         effects.flush.expect("a flush to run")
     };
-    let (first, second) = (request_flush(), request_flush());
+    let first = request_flush();
+    let second = request_flush();
     assert!(engine.flush(conn, &mut Vec::new(), first).flush.is_none());
     assert_eq!(flushed.try_recv(), Ok(()));
     engine.enqueue_flush(second);
@@ -278,10 +285,13 @@ fn connection_receives_outputs_in_order() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("runtime");
     let _guard = runtime.enter();
     let engine = Engine::start(TestMachine::default(), None, false, Clock::default(), None, Box::new(|_| ()));
-    let (conn, mailbox, local) = (ConnId(1), Arc::<Mailbox<_>>::default(), ([127, 0, 0, 1], 1).into());
+    let conn = ConnId(1);
+    let mailbox = Arc::<Mailbox<_>>::default();
+    let local = ([127, 0, 0, 1], 1).into();
     engine.on_connected(conn, ConnAddrs::new(local, local), &mailbox);
     let write = |machine: &mut TestMachine, n: u8| machine.out.push_back(Output::SendFrame { conn, frame: vec![n] });
-    let (mut outbound, mut last_iteration) = (Vec::new(), 0);
+    let mut outbound = Vec::new();
+    let mut last_iteration = 0;
     let mut own_iteration = |outbound: &mut Vec<_>, n| {
         engine.with_machine_for(conn, &mut last_iteration, outbound, |machine, _| {
             write(machine, n);
@@ -373,7 +383,8 @@ fn responses_are_in_order_for_any_write_size() {
     let bytes = encode_requests(&requests);
     for step in [7, 1000, bytes.len()] {
         let mut stream = connect(&server);
-        let (mut writer, bytes) = (stream.try_clone().expect("a clone"), bytes.clone());
+        let mut writer = stream.try_clone().expect("a clone");
+        let bytes = bytes.clone();
         let writing =
             std::thread::spawn(move || bytes.chunks(step).for_each(|chunk| writer.write_all(chunk).expect("writes")));
         for n in 0..1000 {
@@ -523,7 +534,8 @@ fn http_is_served_on_the_same_port_with_keep_alive() {
 fn metrics_and_readiness_are_served_on_the_same_port() {
     let server = serve();
     let get = |path: &str| {
-        let (mut stream, mut response) = (connect(&server), String::new());
+        let mut stream = connect(&server);
+        let mut response = String::new();
         write!(stream, "GET {path} HTTP/1.0\r\n\r\n").expect("writes");
         stream.read_to_string(&mut response).expect("a complete response");
         response
@@ -590,7 +602,8 @@ async fn connection_without_credentials_is_closed_sec_7() {
     let engine = Engine::start(TestMachine::default(), None, false, Clock::default(), None, Box::new(|_| ()));
     let listener = Listener::bind(([127, 0, 0, 1], 0).into(), "--listen").await.expect("a free port");
     let listener = listener.with_tls(tls::Acceptor::start(&TlsServer::default()).expect("no files"));
-    let (address, router) = (listener.address(), HttpRouter::new(true, String::new(), Vec::new(), &[]));
+    let address = listener.address();
+    let router = HttpRouter::new(true, String::new(), Vec::new(), &[]);
     let auth = AuthConfig { authentication: true, ..AuthConfig::default() };
     router.acl().set(&Arc::new(AccessControl::new(auth, "", Users::default())));
     tokio::spawn(listener.serve(engine, Arc::new(router)));

@@ -150,7 +150,10 @@ async fn long_polling_delivers_immediately() {
     let client = server.client().await;
     let admin = client.admin();
     let mut config = timed(admin.topic_configs(&server.broker)).await.unwrap().remove(0);
-    (config.name, config.read_queues, config.write_queues, config.perm) = ("live".to_owned(), 1, 1, 6);
+    config.name = "live".to_owned();
+    config.read_queues = 1;
+    config.write_queues = 1;
+    config.perm = 6;
     timed(admin.create_topic(config, None)).await.unwrap();
     let mut consumer = client.consumer("g", "live").start().unwrap();
     while !matches!(timed(consumer.next_event()).await, Some(ConsumerEvent::Assigned(queues)) if queues.len() == 1) {}
@@ -174,7 +177,8 @@ async fn long_polling_delivers_immediately() {
 #[tokio::test]
 async fn two_members_split_queues_without_loss() {
     let server = Server::start();
-    let (client_a, client_b) = (server.client().await, server.client().await);
+    let client_a = server.client().await;
+    let client_b = server.client().await;
     let producer = client_a.producer("p").unwrap();
     for i in 0..40 {
         timed(producer.send(OutgoingMessage::new("shared", format!("{i}")))).await.unwrap();
@@ -200,7 +204,8 @@ async fn two_members_split_queues_without_loss() {
         }
     })
     .await;
-    let (queues_a, queues_b) = (a.assigned(), b.assigned());
+    let queues_a = a.assigned();
+    let queues_b = b.assigned();
     assert_eq!((queues_a.len(), queues_b.len()), (2, 2));
     assert!(queues_a.iter().all(|queue| !queues_b.contains(queue)));
     // When one consumer leaves, the other is assigned all queues.
@@ -319,7 +324,8 @@ async fn transaction_is_resolved_explicitly_or_by_check() {
 #[tokio::test]
 async fn request_reply_and_recall_work() {
     let server = Server::start();
-    let (client, other) = (server.client().await, server.client().await);
+    let client = server.client().await;
+    let other = server.client().await;
     let producer = client.producer("p").unwrap();
     timed(producer.send(OutgoingMessage::new("sums", "0").property("price", "9"))).await.unwrap();
     let mut cheap = other.consumer("g", "sums").sql("price < 5").from(StartFrom::First).start().unwrap();
@@ -354,7 +360,8 @@ async fn seek_works_with_custom_allocation() {
     assert!(queues.len() > 1 && results.iter().all(|result| queues.contains(&result.queue)));
     let queue = results[0].queue.clone();
     let count = results.iter().filter(|result| result.queue == queue).count();
-    let (chosen, offset) = (queue.clone(), results[0].offset.unwrap());
+    let chosen = queue.clone();
+    let offset = results[0].offset.unwrap();
     let consumer = client.consumer("g", "t").allocate(move |all, members, me| {
         assert!(all.len() > 1 && members == [me.to_owned()]);
         vec![chosen.clone()]
@@ -418,7 +425,9 @@ async fn client_reconnects_after_server_is_killed() {
             ConsumerEvent::Message(message) => panic!("{message:?}"),
         }
     }
-    let (dir, namesrv, broker) = (server.dir.clone(), server.namesrv.clone(), server.broker.clone());
+    let dir = server.dir.clone();
+    let namesrv = server.namesrv.clone();
+    let broker = server.broker.clone();
     let restarted = Server::start_in(dir, &namesrv, &broker);
     // The restarted server reuses the directory, so dropping the first `Server` must not delete it.
     server.dir = PathBuf::from("/nonexistent");
@@ -567,7 +576,9 @@ async fn key_query_works_before_and_after_kill() {
     assert!(String::from_utf8_lossy(&out.stderr).contains("no message with key 'o-77' found in topic 'orders'"));
     client.close().await;
     server.kill();
-    let (dir, namesrv, broker) = (server.dir.clone(), server.namesrv.clone(), server.broker.clone());
+    let dir = server.dir.clone();
+    let namesrv = server.namesrv.clone();
+    let broker = server.broker.clone();
     // The restarted server reuses the directory, so dropping the first `Server` must not delete it.
     server.dir = PathBuf::from("/nonexistent");
     let server = Server::start_in(dir, &namesrv, &broker);

@@ -45,7 +45,8 @@ pub(crate) fn full_path(seconds: f64) -> f64 {
     let recovered = RecoveredStore::empty(SEGMENT, true);
     let config = BrokerConfig { flush: skylark_core::config::FlushMode::Async, ..BrokerConfig::default() };
     let mut broker = Broker::new(config, Sink, recovered, SavedTables::default(), 1, now());
-    let (mut workload, mut frames) = (Workload::default_sends(), Vec::new());
+    let mut workload = Workload::default_sends();
+    let mut frames = Vec::new();
     (0..BATCH).for_each(|_| workload.write(&mut frames));
     let mut session = Session::new(ConnId(1));
     // Decode the frames only once, because decoding is not part of this measurement.
@@ -89,7 +90,8 @@ pub(crate) fn full_path(seconds: f64) -> f64 {
 
 /// Returns the CPU seconds per message for encoding and checksums alone, into a preallocated buffer.
 pub(crate) fn encoding(seconds: f64) -> f64 {
-    let (mut frame, mut session) = (Vec::new(), Session::new(ConnId(1)));
+    let mut frame = Vec::new();
+    let mut session = Session::new(ConnId(1));
     Workload::default_sends().write(&mut frame);
     session.split(&mut frame).expect("complete frame");
     let Some(Incoming::Request(_, Request::Send(send))) = session.get(0, &frame) else { panic!("not a send") };
@@ -127,7 +129,9 @@ fn measure(seconds: f64, mut run_batch: impl FnMut()) -> f64 {
         run_batch();
     }
     // Use process CPU time to exclude scheduling delays. This is the only running thread.
-    let (start, mut messages, cpu) = (StdInstant::now(), 0, cpu_seconds(std::process::id()));
+    let start = StdInstant::now();
+    let mut messages = 0;
+    let cpu = cpu_seconds(std::process::id());
     while start.elapsed().as_secs_f64() < seconds {
         run_batch();
         messages += BATCH;

@@ -87,7 +87,8 @@ impl Group {
         let settings = "transactionCheckInterval=1000\ntransactionTimeOut=3600000\n";
         let cluster = Cluster::builder().raft(3).settings(settings).start();
         let leader = cluster.node(cluster.leader());
-        let (address, mut conn) = (leader.broker.clone(), leader.connect());
+        let address = leader.broker.clone();
+        let mut conn = leader.connect();
         conn.create_topic(BYSTANDER, 1);
         Self { cluster, address, conn, count }
     }
@@ -118,7 +119,8 @@ impl Group {
 
     /// Sends one message at a time until `work` returns. A refused send, as after an election, ends the benchmark.
     fn observe(&mut self, work: impl FnOnce(&mut Self)) -> Figures {
-        let (mut conn, is_done) = (Connection::connect(&self.address).expect("connect"), AtomicBool::new(false));
+        let mut conn = Connection::connect(&self.address).expect("connect");
+        let is_done = AtomicBool::new(false);
         let mut latencies = Latencies::default();
         std::thread::scope(|scope| {
             scope.spawn(|| {

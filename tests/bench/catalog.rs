@@ -78,7 +78,8 @@ fn wait_for_version(cluster: &Cluster, second: Option<&Server>, version: i64) {
 
 fn wait_until_ready(address: &str) {
     wait_for("readiness", TIMEOUT, || {
-        let (mut stream, mut status) = (TcpStream::connect(address).ok()?, [0; 12]);
+        let mut stream = TcpStream::connect(address).ok()?;
+        let mut status = [0; 12];
         stream.write_all(format!("GET /readyz HTTP/1.1\r\nHost: {address}\r\n\r\n").as_bytes()).ok()?;
         stream.read_exact(&mut status).ok().filter(|()| status.ends_with(b"200"))
     });

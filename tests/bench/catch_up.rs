@@ -72,7 +72,8 @@ pub(crate) fn measure(sizes: &[Size], megabytes: u32, rounds: u32) {
 fn measure_size(body: usize, backlog: usize) -> [Recovery; 2] {
     let mut group = Cluster::raft(3);
     let leader = group.leader();
-    let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let follower = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     group.node(leader).connect().create_topic(TOPIC, QUEUES as u32);
     group.wait_for_replication();
     let start = log_offset(&mut group.node(follower).connect(), "commitLogMaxOffset");

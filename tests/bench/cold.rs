@@ -24,7 +24,8 @@ pub(crate) fn contenders(args: &Args) -> Vec<Contender<'_>> {
 }
 
 fn measure(product: Product<'_>, args: &Args) -> Figures {
-    let (server, count) = (TopicServer::start(product, &[]), args.messages as usize / TOPICS);
+    let server = TopicServer::start(product, &[]);
+    let count = args.messages as usize / TOPICS;
     let others: Vec<_> = (1..TOPICS).map(|n| format!("Other{n}")).collect();
     let topics: Vec<_> = others.iter().map(String::as_str).chain([TOPIC]).collect();
     for topic in topics.iter().chain([&BYSTANDER]) {
@@ -90,7 +91,9 @@ struct Drain {
 fn observe(server: &TopicServer, count: Option<usize>, seconds: f64) -> Drain {
     let mut send = bystander(server);
     send();
-    let (read_before, start, mut latencies) = (disk_bytes_read(server.pid()), Instant::now(), Latencies::default());
+    let read_before = disk_bytes_read(server.pid());
+    let start = Instant::now();
+    let mut latencies = Latencies::default();
     let drain = if matches!(server, TopicServer::Nats(_)) { drain_stream } else { drain_queue };
     let mut longest = (Duration::ZERO, Duration::ZERO);
     let (ms, delivered) = std::thread::scope(|scope| {
@@ -99,13 +102,16 @@ fn observe(server: &TopicServer, count: Option<usize>, seconds: f64) -> Drain {
                 std::thread::sleep(Duration::from_secs_f64(seconds));
                 return (0.0, 0);
             };
-            let (mut passes, mut bytes) = (0, 0);
+            let mut passes = 0;
+            let mut bytes = 0;
             while passes == 0 || start.elapsed().as_secs_f64() < seconds {
-                (passes, bytes) = (passes + 1, bytes + drain(server.address(), count));
+                passes += 1;
+                bytes += drain(server.address(), count);
             }
             (start.elapsed().as_secs_f64() * 1e3 / f64::from(passes), bytes)
         });
-        let (schedule, mut end) = (Schedule { start, rate: latency::RATE }, None);
+        let schedule = Schedule { start, rate: latency::RATE };
+        let mut end = None;
         // A stall counts against every send that was due during it.
         for number in 0.. {
             schedule.sleep_until_due(number);
@@ -125,10 +131,12 @@ fn observe(server: &TopicServer, count: Option<usize>, seconds: f64) -> Drain {
 
 /// Returns a function that sends one message and waits for its acknowledgment.
 fn bystander(server: &TopicServer) -> impl FnMut() {
-    let (mut stream, mut workload) = (load::connect(server.address()), server.sends(&[BYSTANDER]));
+    let mut stream = load::connect(server.address());
+    let mut workload = server.sends(&[BYSTANDER]);
     stream.set_nodelay(true).expect("set TCP_NODELAY");
     stream.write_all(workload.greeting.as_bytes()).expect("send the greeting");
-    let (mut unread, mut buffer) = (Vec::new(), [0; 4096]);
+    let mut unread = Vec::new();
+    let mut buffer = [0; 4096];
     move || {
         stream.write_all(&workload.next_request()).expect("send a request");
         loop {
@@ -150,12 +158,15 @@ fn disk_bytes_read(pid: u32) -> usize {
 
 /// Pulls `count` messages with one request in flight, and returns the bytes received.
 fn drain_queue(address: &str, count: usize) -> usize {
-    let (mut peers, mut offset, mut bytes) = (Connections::new(remoting_frame_len), 0, 0);
+    let mut peers = Connections::new(remoting_frame_len);
+    let mut offset = 0;
+    let mut bytes = 0;
     peers.add(load::connect(address), load::pull_frame(0));
     while offset < count as i64 {
         let on_frame = |frame: &[u8], out: &mut Vec<u8>| {
             assert_success(frame);
-            (offset, bytes) = (load::next_offset(frame), bytes + frame.len());
+            offset = load::next_offset(frame);
+            bytes += frame.len();
             if offset < count as i64 {
                 out.extend(load::pull_frame(offset));
             }
@@ -170,14 +181,18 @@ fn drain_stream(address: &str, count: usize) -> usize {
     let config = json!({ "stream_name": TOPIC, "config": { "ack_policy": "none", "mem_storage": true } }).to_string();
     let create = || nats::request(address, &format!("$JS.API.CONSUMER.CREATE.{TOPIC}"), &config);
     let consumer = wait_for("NATS to create the consumer", START_TIMEOUT, create);
-    let (name, batch) = (consumer["name"].as_str().expect("a name"), PULL_BATCH.to_string());
+    let name = consumer["name"].as_str().expect("a name");
+    let batch = PULL_BATCH.to_string();
     let pull = format!("PUB $JS.API.CONSUMER.MSG.NEXT.{TOPIC}.{name} {name} {}\r\n{batch}\r\n", batch.len());
-    let (mut peers, mut received, mut bytes) = (Connections::new(nats_frame_len), 0, 0);
+    let mut peers = Connections::new(nats_frame_len);
+    let mut received = 0;
+    let mut bytes = 0;
     peers.add(load::connect(address), format!("CONNECT {{\"verbose\":false}}\r\nSUB {name} 1\r\n{pull}").into_bytes());
     while received < count {
         let on_frame = |frame: &[u8], out: &mut Vec<u8>| {
             if frame.starts_with(b"MSG ") {
-                (received, bytes) = (received + 1, bytes + frame.len());
+                received += 1;
+                bytes += frame.len();
                 if received % PULL_BATCH as usize == 0 {
                     out.extend(pull.as_bytes());
                 }

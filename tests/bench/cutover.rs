@@ -19,7 +19,8 @@ pub(crate) fn contenders(args: &Args) -> Vec<Contender<'_>> {
     for (label, program) in [("", Some(binary())), (", baseline", args.baseline.clone())] {
         let Some(program) = program else { continue };
         for (topics, is_used) in [(300, false), (300, true), (3_000, false), (3_000, true)] {
-            let (kind, program) = (if is_used { "consumed" } else { "empty" }, program.clone());
+            let kind = if is_used { "consumed" } else { "empty" };
+            let program = program.clone();
             contenders
                 .push(contender(format!("{topics} {kind} topics{label}"), move || measure(&program, topics, is_used)));
         }
@@ -36,7 +37,8 @@ fn measure(program: &Path, topics: u32, is_used: bool) -> Figures {
     }
     let migrate = |flags: &[&str]| {
         let [from, to] = clusters.each_ref().map(|cluster| &*cluster.namesrv.namesrv);
-        let (cpu, started) = (child_cpu_seconds(), Instant::now());
+        let cpu = child_cpu_seconds();
+        let started = Instant::now();
         let mut command = Command::new(program);
         let output = command.args(["migrate", "--json", "--from", from, "-n", to]).args(flags).output();
         let output = output.expect("run skylark migrate");

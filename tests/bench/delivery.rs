@@ -86,14 +86,16 @@ struct Pair {
 
 impl Pair {
     fn new(address: &str, pid: u32, is_nats: bool) -> Self {
-        let (mut consumer, acks) = (Connections::new(sends(is_nats).frame_len), load::connect(address));
+        let mut consumer = Connections::new(sends(is_nats).frame_len);
+        let acks = load::connect(address);
         let first = if is_nats { b"CONNECT {\"verbose\":false}\r\nSUB deliver 1\r\n".into() } else { pull(0) };
         consumer.add(acks.try_clone().expect("clone the socket"), first);
         Self { address: address.into(), pid, is_nats, consumer, acks }
     }
 
     fn latency(&mut self, rate: u32, seconds: f64) -> Figures {
-        let (address, is_nats) = (&self.address.clone(), self.is_nats);
+        let address = &self.address.clone();
+        let is_nats = self.is_nats;
         let encode = &|id: usize| {
             if is_nats {
                 format!("PUB bench _INBOX.0 {BODY}\r\n{id:x<BODY$}\r\n").into()
@@ -108,8 +110,11 @@ impl Pair {
 
     /// Measures the rate of consumption while the producer keeps 64 sends in flight.
     fn throughput(&mut self, seconds: f64) -> Figures {
-        let (address, mut sends, limit) = (self.address.clone(), sends(self.is_nats), Duration::from_secs_f64(seconds));
-        let (started, mut count) = (Instant::now(), 0);
+        let address = self.address.clone();
+        let mut sends = sends(self.is_nats);
+        let limit = Duration::from_secs_f64(seconds);
+        let started = Instant::now();
+        let mut count = 0;
         std::thread::scope(|scope| {
             scope.spawn(|| load::send_within(&address, &mut sends, 64, usize::MAX, limit + load::WARM_UP));
             while started.elapsed() < limit {
@@ -123,7 +128,8 @@ impl Pair {
         let ack = RefCell::new(Vec::new());
         let on_frame = |frame: &[u8], _: &mut Vec<u8>| {
             if !self.is_nats {
-                let (mut frames, mut frame) = (Frames::new(), frame.to_vec());
+                let mut frames = Frames::new();
+                let mut frame = frame.to_vec();
                 frames.split(&mut frame, MAX_FRAME).expect("a valid frame");
                 let response = Response::from_frame(frames.get(0, &frame).expect("a complete frame"));
                 let mut receipt = response.pull_receipt().expect(response.remark);
@@ -149,7 +155,8 @@ fn sends(is_nats: bool) -> Workload {
 
 /// Encodes a long poll that also commits `offset`.
 fn pull(offset: i64) -> Vec<u8> {
-    let (sys_flag, mut out) = (pull_flag::SUBSCRIPTION | pull_flag::SUSPEND | pull_flag::COMMIT, Vec::new());
+    let sys_flag = pull_flag::SUBSCRIPTION | pull_flag::SUSPEND | pull_flag::COMMIT;
+    let mut out = Vec::new();
     let pull = PullMessage { offset, commit_offset: offset, max: 256, sys_flag, suspend_ms: 15_000, ..load::PULL };
     encode::request(&Request::Pull(pull), RequestId(1), false, &mut out);
     out

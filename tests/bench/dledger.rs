@@ -53,7 +53,8 @@ impl DLedgerGroup {
     /// Starts the group, runs `workload` for `warm_up_seconds` and suspends the group. Returns `None` if Java or Maven
     /// is not installed.
     pub(crate) fn start(mut workload: Workload, warm_up_seconds: f64) -> Option<Self> {
-        let (java, dir) = (apache_broker()?, TempDir::new());
+        let java = apache_broker()?;
+        let dir = TempDir::new();
         let peers: Vec<String> = (0..).zip(free_addresses(3)).map(|(id, address)| format!("n{id}-{address}")).collect();
         let spawn = |id| {
             let home = dir.join(&format!("n{id}"));

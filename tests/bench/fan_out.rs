@@ -23,7 +23,8 @@ const RATE: u32 = 100;
 
 pub(crate) fn contenders(args: &Args) -> Vec<Contender<'_>> {
     load::raise_file_limit();
-    let (readers, seconds) = (args.subscribers.div_ceil(10) as usize, args.seconds);
+    let readers = args.subscribers.div_ceil(10) as usize;
+    let seconds = args.seconds;
     let mut all = Vec::new();
     for (name, program) in [("Skylark", None)].into_iter().chain(args.baseline.iter().map(|it| ("Baseline", Some(it))))
     {
@@ -47,9 +48,11 @@ pub(crate) fn contenders(args: &Args) -> Vec<Contender<'_>> {
 }
 
 fn skylark(options: &Options, is_http: bool, readers: usize, seconds: f64) -> Figures {
-    let ((_dir, server), room) = (crate::start(options), user_name(0));
+    let (_dir, server) = crate::start(options);
+    let room = user_name(0);
     create_parent(&server, None);
-    let (encode, acks) = (&|id| numbered_send(Some(&room), id, BODY), Workload::default_sends());
+    let encode = &|id| numbered_send(Some(&room), id, BODY);
+    let acks = Workload::default_sends();
     let publisher = Publisher { address: &server.broker, pid: server.pid(), encode, acks: Some(&acks), readers };
     if is_http {
         return streams(&publisher, &format!("/topics/{TOPIC}/{room}"), seconds);
@@ -60,7 +63,8 @@ fn skylark(options: &Options, is_http: bool, readers: usize, seconds: f64) -> Fi
 }
 
 fn centrifugo(readers: usize, seconds: f64) -> Figures {
-    let (dir, address) = (TempDir::new(), &reserve_address("127.0.0.1"));
+    let dir = TempDir::new();
+    let address = &reserve_address("127.0.0.1");
     let (ip, port) = address.split_once(':').expect("IP:PORT");
     let config = json!({
         "http_server": { "address": ip, "port": port },
@@ -118,7 +122,9 @@ fn figures(delivered: Option<Delivered>) -> Figures {
 
 /// Runs the null server: accepts readers until the publisher connects, and then copies its bytes to each of them.
 pub(crate) fn serve() -> std::io::Result<()> {
-    let (listener, mut readers, mut buffer) = (TcpListener::bind("127.0.0.1:0")?, Vec::new(), [0; 4096]);
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let mut readers = Vec::new();
+    let mut buffer = [0; 4096];
     println!("{}", listener.local_addr()?);
     loop {
         let (mut stream, _) = listener.accept()?;

@@ -32,7 +32,8 @@ fn measure(is_behind: bool, duration: Duration) -> Figures {
         call(conn, REPORT_EDGE, report);
     }
     let spacing = Duration::from_secs(if is_behind { 5 } else { 48 }) / EDGES;
-    let (started, cpu_before) = (Instant::now(), cpu_seconds(center.pid()));
+    let started = Instant::now();
+    let cpu_before = cpu_seconds(center.pid());
     for turn in (0..u32::MAX).take_while(|turn| spacing * *turn < duration) {
         std::thread::sleep((spacing * turn).saturating_sub(started.elapsed()));
         let (conn, report) = &mut edges[(turn % EDGES) as usize];

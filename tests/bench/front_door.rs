@@ -36,7 +36,8 @@ pub(crate) fn measure(rounds: u32, seconds: f64) {
 
 fn rate(is_raft: bool, is_forwarded: bool, window: u32, seconds: f64) -> f64 {
     let cluster = if is_raft { Cluster::raft(3) } else { Cluster::builder().async_flush().masters(1).start() };
-    let (node, door) = (cluster.node(if is_raft { cluster.leader() } else { 0 }), reserve_address("127.0.0.1"));
+    let node = cluster.node(if is_raft { cluster.leader() } else { 0 });
+    let door = reserve_address("127.0.0.1");
     let _forwarder = cluster.start_broker("door", &format!("frontDoor={door}"));
     node.connect().create_topic(TOPIC, QUEUES as u32);
     wait_for("the route", Duration::from_mins(1), || Connection::connect(&door).ok()?.has_route(TOPIC).then_some(()));

@@ -52,14 +52,16 @@ impl GrpcServer {
         let tmp = TempDir::new();
         let server = Server::start(&tmp, &Options { program: program.map(Path::to_owned), ..Options::default() });
         server.create_topic(TOPIC, QUEUES);
-        let (endpoint, pids) = (server.broker.clone(), vec![server.pid()]);
+        let endpoint = server.broker.clone();
+        let pids = vec![server.pid()];
         Self { name, endpoint, pids, rounds: Vec::new(), _running: Box::new((server, tmp)) }
     }
 
     fn apache() -> Self {
         let proxy = ApacheProxy::start(&ApacheProxyOptions { server_jvm: true, ..ApacheProxyOptions::default() });
         proxy.create_topic(TOPIC, QUEUES, "+message.type=NORMAL");
-        let (endpoint, pids) = (proxy.endpoint.clone(), proxy.pids().to_vec());
+        let endpoint = proxy.endpoint.clone();
+        let pids = proxy.pids().to_vec();
         Self { name: APACHE, endpoint, pids, rounds: Vec::new(), _running: Box::new(proxy) }
     }
 
@@ -112,7 +114,8 @@ impl Client {
     fn run_round(&mut self, server: &GrpcServer, seconds: f64, settle_time: Duration) -> [Phase; 2] {
         let endpoint = &server.endpoint;
         [format!("send {endpoint} {:.0}", (seconds * 1e3).ceil()), format!("receive {endpoint}")].map(|command| {
-            let (started, cpu_before) = (Instant::now(), server.cpu_seconds());
+            let started = Instant::now();
+            let cpu_before = server.cpu_seconds();
             let messages = self.run(&command);
             let rate = messages / started.elapsed().as_secs_f64();
             std::thread::sleep(settle_time);

@@ -46,7 +46,8 @@ fn measure(address: &str, headers: &str, seconds: f64) -> Figures {
     let sockets: Vec<_> =
         (0..CONNECTIONS).map(|_| TcpStream::connect(address).expect("connect")).inspect(send).collect();
     let [_, rate] = [(); 2].map(|()| {
-        let (start, mut count) = (Instant::now(), 0_u32);
+        let start = Instant::now();
+        let mut count = 0_u32;
         for socket in sockets.iter().cycle().take_while(|_| start.elapsed().as_secs_f64() < seconds) {
             read_response(socket);
             send(socket);
@@ -58,7 +59,8 @@ fn measure(address: &str, headers: &str, seconds: f64) -> Figures {
 }
 
 fn read_response(mut socket: &TcpStream) {
-    let (mut buffer, mut len) = ([0; 1024], 0);
+    let mut buffer = [0; 1024];
+    let mut len = 0;
     while !buffer[..len].ends_with(b"}\n") {
         len += socket.read(&mut buffer[len..]).ok().filter(|len| *len > 0).expect("a response");
     }

@@ -20,8 +20,10 @@ pub(crate) struct Kafka {
 impl Kafka {
     /// Starts `replicas` nodes, each of which has all `partitions` of `topic` and stores about `max_bytes`.
     pub(crate) fn start(replicas: usize, topic: &str, partitions: u64, max_bytes: u64) -> Self {
-        let (java, dir) = (Java::Kafka.prepare().with_server_options(), TempDir::new());
-        let (brokers, controllers) = (free_addresses(replicas), free_addresses(replicas));
+        let java = Java::Kafka.prepare().with_server_options();
+        let dir = TempDir::new();
+        let brokers = free_addresses(replicas);
+        let controllers = free_addresses(replicas);
         let voters: Vec<String> = (0..).zip(&controllers).map(|(id, address)| format!("{id}@{address}")).collect();
         // A partition keeps `log.retention.bytes` and up to one more segment.
         let segment = max_bytes / partitions / 4;

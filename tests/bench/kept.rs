@@ -143,7 +143,8 @@ fn measure_startup(count: usize, rounds: u32) -> Figures {
 }
 
 pub(crate) fn rooms(args: &Args) -> Vec<Contender<'_>> {
-    let (count, rooms) = (args.messages as usize, args.messages as usize / MESSAGES_PER_ROOM);
+    let count = args.messages as usize;
+    let rooms = args.messages as usize / MESSAGES_PER_ROOM;
     let row = |count| {
         contender(format!("{count} messages in {rooms} rooms"), move || measure_rooms(count, rooms, args.rounds))
     };
@@ -176,8 +177,10 @@ fn measure_key_queries(count: usize, rounds: u32) -> Figures {
     let mut figures = Figures::new();
     for round in 0..rounds as usize {
         let server = Server::start(&dir, &options);
-        let (mut conn, pid) = (server.connect(), server.pid());
-        let (bytes, cpu) = (bytes_read(pid), load::cpu_seconds(pid));
+        let mut conn = server.connect();
+        let pid = server.pid();
+        let bytes = bytes_read(pid);
+        let cpu = load::cpu_seconds(pid);
         assert_eq!(conn.query_by_key(TOPIC, &user_name(count * round / rounds as usize)).len(), 1);
         figures.push(("read, MB".into(), (bytes_read(pid) - bytes) / 1e6));
         figures.push(("CPU, s".into(), load::cpu_seconds(pid) - cpu));

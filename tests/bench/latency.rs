@@ -27,7 +27,8 @@ pub(crate) fn measure(address: &str, numbered: impl FnOnce(usize) -> Workload, s
     let requests_in = |seconds: f64| (seconds * f64::from(RATE.get())).ceil().max(1.0) as usize;
     let warm_up = requests_in(WARM_UP.as_secs_f64());
     let count = warm_up + requests_in(seconds);
-    let (mut workload, stream) = (numbered(count), load::connect(address));
+    let mut workload = numbered(count);
+    let stream = load::connect(address);
     let mut sender = &stream;
     stream.set_nodelay(true).expect("set TCP_NODELAY");
     stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).expect("set the read timeout");
@@ -52,7 +53,9 @@ pub(crate) fn measure(address: &str, numbered: impl FnOnce(usize) -> Workload, s
 
 /// Reads `count` responses, which may arrive in any order. Returns the request id and arrival time of each.
 fn receive(mut stream: &TcpStream, workload: &Workload, count: usize) -> Vec<(usize, Instant)> {
-    let (mut responses, mut unread, mut buffer) = (Vec::with_capacity(count), Vec::new(), vec![0; 64 << 10]);
+    let mut responses = Vec::with_capacity(count);
+    let mut unread = Vec::new();
+    let mut buffer = vec![0; 64 << 10];
     while responses.len() < count {
         let len = stream.read(&mut buffer).expect("read a response");
         let received_at = Instant::now();

@@ -145,10 +145,12 @@ fn measure_skylark(users: usize) -> Round {
     };
     let (dir, server) = crate::start(&Options::default());
     create_parent(&server, None);
-    let (new, memory_when_new) = (send(&server, true), load::anonymous_mib(server.pid()));
+    let new = send(&server, true);
+    let memory_when_new = load::anonymous_mib(server.pid());
     assert!(server.stop().success(), "the server did not stop cleanly");
     let (server, clean) = restart(&dir, users, 1);
-    let (existing, memory) = (send(&server, true), load::anonymous_mib(server.pid()));
+    let existing = send(&server, true);
+    let memory = load::anonymous_mib(server.pid());
     server.kill();
     let (server, killed) = restart(&dir, users, 2);
     Round {
@@ -175,7 +177,8 @@ fn restart(dir: &TempDir, users: usize, count: usize) -> (Server, f64) {
 
 /// Checks that a user's lite topic has `count` messages at consecutive offsets, all of which name that user.
 fn verify(conn: &mut Connection, user: usize, count: usize) {
-    let (queue, name) = (queue_of(user), user_name(user));
+    let queue = queue_of(user);
+    let name = user_name(user);
     let mut records = Vec::new();
     // A pull ends early at a record that the broker has yet to read from disk.
     while records.len() < count {

@@ -69,7 +69,8 @@ pub(crate) fn run(
     (connections, window): (usize, usize),
     seconds: f64,
 ) -> Sample {
-    let (mut peers, is_response) = (Connections::new(workload.frame_len), workload.is_response);
+    let mut peers = Connections::new(workload.frame_len);
+    let is_response = workload.is_response;
     for _ in 0..connections {
         let mut first = workload.greeting.as_bytes().to_vec();
         (0..window).for_each(|_| workload.write(&mut first));
@@ -108,7 +109,8 @@ fn measure(pid: u32, seconds: f64, mut step: impl FnMut() -> u64) -> Sample {
     while Instant::now() < warm_until {
         step();
     }
-    let (start, cpu) = (Instant::now(), cpu_seconds(pid));
+    let start = Instant::now();
+    let cpu = cpu_seconds(pid);
     let mut messages = 0;
     while start.elapsed().as_secs_f64() < seconds {
         messages += step();
@@ -134,8 +136,11 @@ pub(crate) fn send_within(
     count: usize,
     limit: Duration,
 ) -> usize {
-    let (mut peers, mut first) = (Connections::new(workload.frame_len), workload.greeting.as_bytes().to_vec());
-    let (started, mut remaining, mut in_flight) = (Instant::now(), count, count.min(window));
+    let mut peers = Connections::new(workload.frame_len);
+    let mut first = workload.greeting.as_bytes().to_vec();
+    let started = Instant::now();
+    let mut remaining = count;
+    let mut in_flight = count.min(window);
     (0..in_flight).for_each(|_| workload.write(&mut first));
     peers.add(connect(address), first);
     remaining -= in_flight;
@@ -147,7 +152,8 @@ pub(crate) fn send_within(
             }
             in_flight -= 1;
             if remaining > 0 && is_in_time {
-                (remaining, in_flight) = (remaining - 1, in_flight + 1);
+                remaining -= 1;
+                in_flight += 1;
                 workload.write(out);
             }
         };

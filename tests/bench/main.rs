@@ -402,7 +402,8 @@ fn measure(name: &str, null: &NullServer, seconds: f64, results: &mut Results) {
             // The server prints its ready line after the broker has registered, so this send must succeed.
             load::fill(&server.broker, 1);
             results.record(TARGETS[2].name, started.elapsed().as_secs_f64() * 1e3);
-            let (idle_seconds, cpu_before) = (seconds.min(5.0), load::cpu_seconds(server.pid()));
+            let idle_seconds = seconds.min(5.0);
+            let cpu_before = load::cpu_seconds(server.pid());
             std::thread::sleep(Duration::from_secs_f64(idle_seconds));
             results.record(IDLE_CPU, 100.0 * (load::cpu_seconds(server.pid()) - cpu_before) / idle_seconds);
             results.record(TARGETS[3].name, server.memory("RssAnon") as f64 / f64::from(1 << 20));

@@ -32,13 +32,15 @@ impl Nats {
     /// Starts `replicas` servers and creates the stream. Returns `None` if NATS is not installed or rejects the
     /// configuration: versions before 2.10 cannot flush before acknowledging.
     pub(crate) fn start(replicas: usize, sync_flush: bool) -> Option<Self> {
-        let (dir, addresses) = (TempDir::new(), free_addresses(2 * replicas));
+        let dir = TempDir::new();
+        let addresses = free_addresses(2 * replicas);
         let (clients, routes) = addresses.split_at(replicas);
         let sync_interval = if sync_flush { ", sync_interval: always" } else { "" };
         let route_urls: Vec<String> = routes.iter().map(|route| format!("nats://{route}")).collect();
         let mut servers = Vec::new();
         for (id, (client, route)) in clients.iter().zip(routes).enumerate() {
-            let (file, store) = (dir.join(&format!("n{id}.conf")), dir.join(&format!("n{id}")));
+            let file = dir.join(&format!("n{id}.conf"));
+            let store = dir.join(&format!("n{id}"));
             let cluster = if replicas > 1 {
                 format!("cluster {{ name: bench, listen: \"{route}\", routes: {route_urls:?} }}\n")
             } else {

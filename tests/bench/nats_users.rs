@@ -30,9 +30,11 @@ pub(crate) struct NatsUsers {
 impl NatsUsers {
     /// Starts the server and creates the stream. NATS must be installed.
     pub(crate) fn start() -> Self {
-        let (dir, addresses) = (TempDir::new(), free_addresses(2));
+        let dir = TempDir::new();
+        let addresses = free_addresses(2);
         let [address, websocket] = addresses.try_into().expect("two addresses");
-        let (config, store) = (dir.join("nats.conf"), dir.join("store"));
+        let config = dir.join("nats.conf");
+        let store = dir.join("store");
         let text = format!(
             "listen: \"{address}\"\njetstream {{ store_dir: \"{}\" }}\nwebsocket {{ listen: \"{websocket}\", no_tls: true }}\n",
             store.display()
@@ -56,7 +58,8 @@ impl NatsUsers {
         let signal = if is_clean { Signal::SIGINT } else { Signal::SIGKILL };
         kill(Pid::from_raw(self.pid() as i32), signal).expect("signal NATS");
         self.server.0.wait().expect("wait for NATS");
-        let (started, name) = (Instant::now(), user_name(user));
+        let started = Instant::now();
+        let name = user_name(user);
         self.server = spawn(&self.config);
         let request = json!({ "last_by_subj": format!("inbox.{name}") }).to_string();
         let get = || call_api(&self.address, "STREAM.MSG.GET", &request);

@@ -72,7 +72,8 @@ struct CannedResponse {
 
 impl CannedResponse {
     fn new(reply: &Reply<Vec<u8>>, binary: bool) -> Self {
-        let (call, mut frame) = (Call { binary, ..Call::new(ConnId(0), OPAQUE) }, Vec::new());
+        let call = Call { binary, ..Call::new(ConnId(0), OPAQUE) };
+        let mut frame = Vec::new();
         encode::reply(&call, reply, &mut frame);
         frame.extend(encode::slices(reply).iter().flatten());
         let text = if binary { OPAQUE.to_be_bytes().to_vec() } else { OPAQUE.to_string().into_bytes() };
@@ -149,19 +150,18 @@ pub(crate) fn serve(flushes: Option<&Path>) {
             slices: vec![vec![b'x'; RECORD_OVERHEAD + BODY]; PULL_BATCH as usize],
         })
     };
-    let (sent, pulled) = (
-        [false, true].map(|binary| CannedResponse::new(&sent(), binary)),
-        [false, true].map(|binary| CannedResponse::new(&pulled(), binary)),
-    );
+    let sent = [false, true].map(|binary| CannedResponse::new(&sent(), binary));
+    let pulled = [false, true].map(|binary| CannedResponse::new(&pulled(), binary));
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let (address, flush_file) =
-        (listener.local_addr().expect("local address"), RefCell::new(flushes.map(FlushFile::new)));
+    let address = listener.local_addr().expect("local address");
+    let flush_file = RefCell::new(flushes.map(FlushFile::new));
     let mut clients = Connections::new(remoting_frame_len);
     clients.listen(listener);
     println!("{address}");
     loop {
         let respond = |frame: &[u8], out: &mut Vec<u8>| {
-            let ((code, opaque), binary) = (parse_header(frame), usize::from(frame[4]));
+            let (code, opaque) = parse_header(frame);
+            let binary = usize::from(frame[4]);
             if code == request::PULL_MESSAGE {
                 return pulled[binary].write(opaque, out);
             }

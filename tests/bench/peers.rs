@@ -33,7 +33,9 @@ impl BenchServer {
     pub(crate) fn skylark(name: &'static str, program: Option<&Path>, options: &Options) -> Self {
         let tmp = TempDir::new();
         let server = Server::start(&tmp, &Options { program: program.map(Path::to_owned), ..options.clone() });
-        let (address, namesrv, pid) = (server.broker.clone(), server.namesrv.clone(), server.pid());
+        let address = server.broker.clone();
+        let namesrv = server.namesrv.clone();
+        let pid = server.pid();
         Self { name, address, namesrv, pid, custom_workload: None, _running: Box::new((server, tmp)) }
     }
 
@@ -44,7 +46,8 @@ impl BenchServer {
 
     /// Starts Apache RocketMQ's broker. Returns `None` if Java or Maven is not installed.
     pub(crate) fn apache(sync_flush: bool) -> Option<Self> {
-        let (java, tmp) = (apache_broker()?, TempDir::new());
+        let java = apache_broker()?;
+        let tmp = TempDir::new();
         let dir = tmp.join("store").display().to_string();
         let flush = if sync_flush { "SYNC_FLUSH" } else { "ASYNC_FLUSH" };
         let mut run = java.start(tmp.path(), &["--dir", &dir, "--serve", "true", "--flush", flush]);
@@ -55,7 +58,8 @@ impl BenchServer {
 
     /// Starts a Redis server with an append-only file. Returns `None` if Redis is not installed.
     pub(crate) fn redis(sync_flush: bool) -> Option<Self> {
-        let (tmp, address) = (TempDir::new(), free_addresses(1).remove(0));
+        let tmp = TempDir::new();
+        let address = free_addresses(1).remove(0);
         let (ip, port) = address.split_once(':').expect("IP:PORT");
         let fsync = if sync_flush { "always" } else { "everysec" };
         let mut command = Command::new("redis-server");

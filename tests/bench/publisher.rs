@@ -53,7 +53,9 @@ impl Publisher<'_> {
         stream.set_nodelay(true).expect("set TCP_NODELAY");
         (&stream).write_all(self.acks.map_or("", |acks| acks.greeting).as_bytes()).expect("send the greeting");
         let schedule = Schedule { start: Instant::now(), rate: NonZeroU32::new(rate)? };
-        let (mut copies, mut missing, mut latencies) = (vec![0; count], count * self.readers, Latencies::default());
+        let mut copies = vec![0; count];
+        let mut missing = count * self.readers;
+        let mut latencies = Latencies::default();
         let cpu = std::thread::scope(|scope| {
             scope.spawn(|| self.check_acks(&stream));
             let sender = scope.spawn(|| {
@@ -91,7 +93,8 @@ impl Publisher<'_> {
 
     /// Reads until the connection closes. Panics on an error response.
     fn check_acks(&self, mut stream: &TcpStream) {
-        let (mut unread, mut buffer) = (Vec::new(), [0; 4096]);
+        let mut unread = Vec::new();
+        let mut buffer = [0; 4096];
         while let Ok(len @ 1..) = stream.read(&mut buffer) {
             let Some(acks) = self.acks else { continue };
             unread.extend_from_slice(&buffer[..len]);

@@ -151,7 +151,8 @@ fn start_peers(seconds: f64) -> Vec<(String, System)> {
 fn report(cases: &[Case], columns: &[Column]) {
     let row = |name: String, cell: &dyn Fn(&Column) -> String| (name, columns.iter().map(cell).collect::<Vec<_>>());
     let flushes = |column: &Column| if column.system.flushes_before_ack() { "yes" } else { "no" }.to_owned();
-    let (mut rows, mut ratios) = (vec![row("flushes before acknowledging".into(), &flushes)], Vec::new());
+    let mut rows = vec![row("flushes before acknowledging".into(), &flushes)];
+    let mut ratios = Vec::new();
     for (at, case) in cases.iter().filter(|case| matches!(case, Case::Throughput(_))).enumerate() {
         let rate = |column: &Column| spread(column.rounds.iter().map(|round| round.rates[at] / 1e3), 2);
         rows.push(row(format!("{}, thousand messages/s", case.name()), &rate));

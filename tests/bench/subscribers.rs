@@ -73,10 +73,12 @@ impl<P: Protocol> Subscribers<P> {
 
     /// Connects the next user and waits until the server has confirmed its greeting.
     pub(crate) fn add(&mut self, address: &str) {
-        let (user, stream) = (self.all.len(), load::connect(address));
+        let user = self.all.len();
+        let stream = load::connect(address);
         stream.set_nodelay(true).expect("set TCP_NODELAY");
         stream.set_read_timeout(Some(CONNECT_TIMEOUT)).expect("set the read timeout");
-        let (url, config) = (format!("ws://{address}{}", P::PATH), WebSocketConfig::default().read_buffer_size(4096));
+        let url = format!("ws://{address}{}", P::PATH);
+        let config = WebSocketConfig::default().read_buffer_size(4096);
         let (socket, _) = tungstenite::client::client_with_config(url, stream, Some(config)).expect("open a WebSocket");
         let mut subscriber = Subscriber { socket, unread: Vec::new() };
         subscriber.send(self.protocol.greeting(user));

@@ -56,7 +56,8 @@ pub(crate) fn contenders(args: &Args) -> Vec<Contender<'_>> {
         for (consumers, readers) in [(0, "no consumer"), (1, "one consumer")] {
             for shape in SHAPES {
                 for (name, system) in &systems {
-                    let (name, system) = (format!("{topology}, {readers}, {}, {name}", shape.name), Rc::clone(system));
+                    let name = format!("{topology}, {readers}, {}, {name}", shape.name);
+                    let system = Rc::clone(system);
                     all.push(contender(name, move || system.measure(shape, consumers, args.seconds)));
                 }
             }
@@ -84,7 +85,8 @@ impl System {
             wait_for("the topic's route", START_TIMEOUT, || namesrv.has_route(TOPIC).then_some(()));
             Self::Skylark(cluster.into(), program)
         };
-        let (shape, mut stored) = (SHAPES[1], 0.0);
+        let shape = SHAPES[1];
+        let mut stored = 0.0;
         while stored < 1.5 * max_bytes as f64 {
             let seconds = (SECONDS.0 * args.seconds / 3.0).ceil();
             let rate = system.run(shape, 0, (seconds, 0.0))["send"]["messagesPerSecond"].as_f64().expect("a rate");

@@ -38,7 +38,8 @@ pub(crate) struct Row {
 /// it is empty. A row is included only if its name contains `only`.
 pub(crate) fn rows(names: &[String], only: &str) -> Vec<Row> {
     let is_selected = |name: &str| names.is_empty() || names.iter().any(|selected| selected == name);
-    let (mut rows, goals_by_window) = (Vec::new(), [(1, (0.80, 0.90)), (16, (0.45, 0.60)), (64, (0.40, 0.50))]);
+    let mut rows = Vec::new();
+    let goals_by_window = [(1, (0.80, 0.90)), (16, (0.45, 0.60)), (64, (0.40, 0.50))];
     let mut add = |name, kind, load, goal| rows.push(Row { name, kind, load, goals: goal });
     if is_selected("send") {
         for (json, body) in [(false, BODY), (true, BODY), (false, 128), (true, 128)] {

@@ -100,7 +100,8 @@ impl Workload {
         let frame =
             |bytes: Vec<u8>| Frame { counter_positions: find(&bytes, KEY), user_positions: find(&bytes, USER), bytes };
         let frames = frames.into_iter().map(frame).collect();
-        let (messages, request_id) = (messages as u64, remoting_request_id);
+        let messages = messages as u64;
+        let request_id = remoting_request_id;
         Self { frames, messages, greeting: "", frame_len, is_response, request_id, written: 0, users: 1 }
     }
 
@@ -113,7 +114,8 @@ impl Workload {
     /// message goes to that user's lite topic.
     pub(crate) fn user_sends(body: usize, is_lite: bool) -> Self {
         let frame = |queue_id| {
-            let (mut out, body) = (Vec::new(), user_body(USER, body));
+            let mut out = Vec::new();
+            let body = user_body(USER, body);
             let encode = |send: &Request<'_>| encode::binary_request(send, RequestId(queue_id), false, &mut out);
             with_user_send(is_lite.then_some(USER), &body, queue_id, encode);
             out
@@ -123,7 +125,8 @@ impl Workload {
 
     /// Returns a workload of sends to queue 0 that have a user's name as their key.
     pub(crate) fn keyed_sends(body: usize) -> Self {
-        let (properties, mut out) = (&format!("UNIQ_KEY\u{1}{KEY}\u{2}KEYS\u{1}{USER}\u{2}"), Vec::new());
+        let properties = &format!("UNIQ_KEY\u{1}{KEY}\u{2}KEYS\u{1}{USER}\u{2}");
+        let mut out = Vec::new();
         let send = Request::Send(SendMessage { properties, body: &vec![b'x'; body], ..SEND });
         encode::binary_request(&send, RequestId(0), false, &mut out);
         Self::requests(vec![out])
@@ -131,7 +134,8 @@ impl Workload {
 
     /// Returns a workload of 1 KiB sends to queue 0, with further `properties`.
     pub(crate) fn sends_with(properties: &str, sys_flag: i32) -> Self {
-        let (properties, mut out) = (&format!("UNIQ_KEY\u{1}{KEY}\u{2}{properties}"), Vec::new());
+        let properties = &format!("UNIQ_KEY\u{1}{KEY}\u{2}{properties}");
+        let mut out = Vec::new();
         let send = Request::Send(SendMessage { properties, sys_flag, body: &[b'x'; BODY], ..SEND });
         encode::binary_request(&send, RequestId(0), false, &mut out);
         Self::requests(vec![out])
@@ -140,7 +144,8 @@ impl Workload {
     /// Returns a workload of 1 KiB sends to queue 0 of each of `topics` in turn.
     pub(crate) fn topic_sends(topics: &[&str]) -> Self {
         let frame = |topic: &&str| {
-            let (properties, mut out) = (&format!("UNIQ_KEY\u{1}{KEY}\u{2}"), Vec::new());
+            let properties = &format!("UNIQ_KEY\u{1}{KEY}\u{2}");
+            let mut out = Vec::new();
             let send = Request::Send(SendMessage { topic, properties, body: &[b'x'; BODY], ..SEND });
             encode::binary_request(&send, RequestId(0), false, &mut out);
             out
@@ -171,7 +176,8 @@ impl Workload {
     /// Like [`Self::numbered_sends`], with the request for deduplication that Skylark's clients add.
     pub(crate) fn attempts(spec: SendSpec, count: usize, attempt: Option<Attempt>) -> Self {
         let properties = format!("UNIQ_KEY\u{1}{KEY}\u{2}WAIT\u{1}true\u{2}");
-        let (text, mut batch_body) = (vec![b'x'; spec.body], Vec::new());
+        let text = vec![b'x'; spec.body];
+        let mut batch_body = Vec::new();
         for _ in 0..spec.batch {
             batch::write(&BatchEntry { flag: 0, body: &text, properties: &properties }, &mut batch_body);
         }
@@ -187,7 +193,8 @@ impl Workload {
                 body: if is_batch { &batch_body } else { &text },
                 ..SEND
             });
-            let (mut out, write) = (Vec::new(), if spec.json { encode::request } else { encode::binary_request });
+            let mut out = Vec::new();
+            let write = if spec.json { encode::request } else { encode::binary_request };
             write(&send, RequestId(id), false, &mut out);
             out
         };
@@ -197,7 +204,8 @@ impl Workload {
     /// Returns a workload of route requests for a NameServer.
     pub(crate) fn routes(topics: &[String]) -> Self {
         let frame = |topic: &String| {
-            let (request, mut out) = (Request::Route { topic, standard_json: true, zone: None }, Vec::new());
+            let request = Request::Route { topic, standard_json: true, zone: None };
+            let mut out = Vec::new();
             encode::request(&request, RequestId(1), false, &mut out);
             out
         };
@@ -300,7 +308,8 @@ pub(crate) fn with_user_send<T>(
 
 /// Encodes a send to queue 0, whose body of `len` bytes starts with `id`.
 pub(crate) fn numbered_send(lite: Option<&str>, id: usize, len: usize) -> Vec<u8> {
-    let (mut out, body) = (Vec::new(), user_body(&id.to_string(), len));
+    let mut out = Vec::new();
+    let body = user_body(&id.to_string(), len);
     with_user_send(lite, &body, 0, |send| encode::binary_request(send, RequestId(1), false, &mut out));
     out
 }

@@ -42,7 +42,8 @@ impl ApacheProxy {
             .map(Java::prepare)
             .map(|program| if options.server_jvm { JavaClient::with_server_options(program) } else { program });
         let dir = TempDir::new();
-        let (store, settings) = (dir.join("store").display().to_string(), options.broker.join("\n"));
+        let store = dir.join("store").display().to_string();
+        let settings = options.broker.join("\n");
         let mut broker_run =
             broker_program.start(dir.path(), &["--dir", &store, "--serve", "true", "--settings", &settings]);
         let (namesrv, broker) = broker_run.wait_for_addresses();

@@ -7,7 +7,8 @@ use crate::TempDir;
 /// Writes a CA certificate (`ca.pem`), a server certificate for the host names and IP addresses in `names`, signed by
 /// that CA (`server.pem`), and the server's key (`server.key`).
 pub fn write_certificates(dir: &TempDir, names: Vec<String>) {
-    let (ca_key, key) = (KeyPair::generate().expect("a key"), KeyPair::generate().expect("a key"));
+    let ca_key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate().expect("a key");
     let mut params = CertificateParams::new(vec![]).expect("parameters");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     // OpenSSL takes a certificate with the name of its issuer to be self-signed.

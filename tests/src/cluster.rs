@@ -93,7 +93,8 @@ impl ClusterBuilder {
 
     /// Starts only the NameServer.
     pub fn start_namesrv(mut self) -> Cluster {
-        let (dir, network) = (TempDir::new(), self.network.take());
+        let dir = TempDir::new();
+        let network = self.network.take();
         let address = match &network {
             Some(network) => format!("{}:{}", network.local_address(), Cluster::NAMESRV_PORT),
             None => reserve_address(LOOPBACK),
@@ -184,7 +185,8 @@ impl Cluster {
         let role = if self.peers.is_empty() {
             format!("brokerName=broker-{id}\n")
         } else {
-            let (name, peers) = (self.name, self.peers[..self.ips.len().max(id + 1)].join(";"));
+            let name = self.name;
+            let peers = self.peers[..self.ips.len().max(id + 1)].join(";");
             format!(
                 "brokerName={name}\nenableDLegerCommitLog=true\ndLegerGroup={name}\ndLegerPeers={peers}\ndLegerSelfId=n{id}\n"
             )
@@ -295,7 +297,8 @@ impl Cluster {
                 .collect::<Option<_>>()?;
             let leader_count =
                 self.nodes.iter().flatten().filter(|node| role(node).as_deref() == Some("LEADER")).count();
-            let (min, max) = (ends.iter().min()?, ends.iter().max()?);
+            let min = ends.iter().min()?;
+            let max = ends.iter().max()?;
             // Allow the log ends to differ by up to 64 KiB, because producers may still be sending.
             (leader_count == 1 && max - min < 1 << 16).then_some(())
         });

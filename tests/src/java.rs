@@ -81,7 +81,8 @@ impl Java {
         let (name, profile, source_dir) = self.build_params();
         let build = target.join(name);
         fs::create_dir_all(&build).expect("create the Java build directory");
-        let (sources, stamp) = (sources(&project, source_dir), build.join("built-from"));
+        let sources = sources(&project, source_dir);
+        let stamp = build.join("built-from");
         let is_stale = || fs::read_to_string(&stamp).ok().as_deref() != Some(&sources);
         // Only one Maven runs at a time, but a test whose program is up to date does not wait for it.
         let lock = File::create(target.join("lock")).expect("create the lock file");
@@ -181,7 +182,8 @@ impl JavaClient {
     /// Returns the command that runs `main_class` from this build's class path, with `logs` as its working and log
     /// directory.
     pub fn command(&self, logs: &Path, main_class: &str) -> Command {
-        let (build, mut command) = (self.build.display(), Command::new("java"));
+        let build = self.build.display();
+        let mut command = Command::new("java");
         command
             .args(["-Xmx384m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"])
             .arg(format!("-Duser.home={}", logs.display()))

@@ -272,7 +272,8 @@ impl Connection {
 
     /// Like [`Self::commit`], but returns connection errors and refusals.
     pub fn try_commit(&mut self, group: &str, topic: &str, queue: i32, offset: i64) -> io::Result<()> {
-        let (queue, offset) = (queue.to_string(), offset.to_string());
+        let queue = queue.to_string();
+        let offset = offset.to_string();
         let fields = [
             ("consumerGroup", group),
             ("topic", topic),
@@ -300,7 +301,9 @@ impl Connection {
 
     /// Pulls once, without long polling. `tags` is `*` or `A || B`.
     pub fn pull(&mut self, topic: &str, queue: i32, offset: i64, max: usize, tags: &str) -> io::Result<PullResult> {
-        let (queue, offset, max) = (queue.to_string(), offset.to_string(), max.to_string());
+        let queue = queue.to_string();
+        let offset = offset.to_string();
+        let max = max.to_string();
         let fields = [
             ("consumerGroup", "tests"),
             ("topic", topic),
@@ -356,7 +359,8 @@ impl Connection {
 
     /// Returns the offset of the first message stored at or after `time` (Unix ms).
     pub fn offset_at(&mut self, topic: &str, queue: i32, time: i64) -> i64 {
-        let (queue, time) = (queue.to_string(), time.to_string());
+        let queue = queue.to_string();
+        let time = time.to_string();
         let fields = [("topic", topic), ("queueId", queue.as_str()), ("timestamp", &time)];
         self.call_ok(code::SEARCH_OFFSET_BY_TIMESTAMP, &fields).number("offset")
     }
@@ -414,7 +418,8 @@ impl Connection {
 
 /// Fetches `/metrics` from the server at `address` and returns the HTTP response.
 pub fn metrics(address: &str) -> String {
-    let (mut response, mut stream) = (String::new(), TcpStream::connect(address).expect("connect"));
+    let mut response = String::new();
+    let mut stream = TcpStream::connect(address).expect("connect");
     stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").expect("send the HTTP request");
     stream.read_to_string(&mut response).expect("read the HTTP response");
     assert!(response.starts_with("HTTP/1.1 200 "), "{}", &response[..response.len().min(300)]);

@@ -126,9 +126,12 @@ impl Record {
         let offset = reader.i64()?;
         let position = reader.i64()?;
         let sys_flag = reader.i32()?;
-        let (born, born_host) = (reader.i64()?, reader.host(sys_flag & 0x10 != 0)?);
-        let (stored, store_host) = (reader.i64()?, reader.host(sys_flag & 0x20 != 0)?);
-        let (reconsume_times, prepared) = (reader.i32()?, reader.i64()?);
+        let born = reader.i64()?;
+        let born_host = reader.host(sys_flag & 0x10 != 0)?;
+        let stored = reader.i64()?;
+        let store_host = reader.host(sys_flag & 0x20 != 0)?;
+        let reconsume_times = reader.i32()?;
+        let prepared = reader.i64()?;
         let body_length = reader.i32()?;
         let body = reader.take(usize::try_from(body_length).ok()?)?.to_vec();
         let topic_length = match magic {
@@ -256,7 +259,9 @@ mod tests {
     use super::*;
 
     fn sample() -> Vec<u8> {
-        let (body, topic, properties) = (b"hello".as_slice(), "T", "TAGS\u{1}a\u{2}");
+        let body = b"hello".as_slice();
+        let topic = "T";
+        let properties = "TAGS\u{1}a\u{2}";
         let mut bytes = Vec::new();
         let size = 91 + body.len() + topic.len() + properties.len() + CRC_PROPERTY_BYTES;
         for word in [size as u32, V1, crc(body), 3, 0] {

@@ -54,7 +54,8 @@ impl Manifest {
                 lines.insert(numbers.iter().fold(format!("topic\t{name}"), |line, number| format!("{line}\t{number}")));
             }
             for queue in 0..queues {
-                let (min, max) = (conn.min_offset(name, queue), conn.max_offset(name, queue));
+                let min = conn.min_offset(name, queue);
+                let max = conn.max_offset(name, queue);
                 if max > 0 {
                     lines.insert(format!("queue\t{name}\t{queue}\t{min}\t{max}"));
                     let records = conn.pull_all(name, queue, min);
@@ -112,7 +113,9 @@ fn message_line(record: &Record) -> String {
     let Record { stored, store_host, reconsume_times, prepared, body, .. } = record;
     let properties = record.properties.iter().filter(|(name, _)| *name != "__CRC32#");
     let properties: Vec<String> = properties.map(|(name, value)| format!("{name}={value}")).collect();
-    let (length, crc, properties) = (body.len(), crc32fast::hash(body), properties.join(";"));
+    let length = body.len();
+    let crc = crc32fast::hash(body);
+    let properties = properties.join(";");
     format!(
         "message\t{topic}\t{queue}\t{offset}\t{position}\t{sys_flag}\t{flag}\t{born}\t{born_host}\t{stored}\t{store_host}\t{reconsume_times}\t{prepared}\t{length}\t{crc}\t{properties}"
     )

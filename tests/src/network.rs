@@ -50,7 +50,8 @@ impl Network {
         ip(&format!("-n {HUB} address add {}/24 dev bridge", self.local_address()))?;
         ip(&format!("-n {HUB} link set bridge up"))?;
         for host in 0..self.address_bytes.len() {
-            let (namespace, address) = (namespace(host), self.address(host));
+            let namespace = namespace(host);
+            let address = self.address(host);
             ip(&format!("netns add {namespace}"))?;
             ip(&format!("-n {HUB} link add cable{host} type veth peer name eth0 netns {namespace}"))?;
             ip(&format!("-n {HUB} link set cable{host} master bridge up"))?;

@@ -191,6 +191,7 @@ fn read(path: &Path) -> String {
 fn run(command: &mut Command) {
     let output =
         command.output().unwrap_or_else(|error| panic!("cannot run {command:?}, which the test needs: {error}"));
-    let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{command:?} failed:\n{stdout}{stderr}");
 }

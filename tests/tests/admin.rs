@@ -92,12 +92,15 @@ fn commands_print_tables_and_json() {
     let stats = cli.json("statsAll -t T");
     assert_eq!((&stats[0]["group"], &stats[0]["in24h"]), (&"G".into(), &3.into()));
     let found = cli.json("queryMsgByKey -t T -k k2");
-    let (id, offset_id) = (&found[0]["msgId"], &found[0]["offsetMsgId"]);
-    let (id, offset_id) = (id.as_str().expect("an id"), offset_id.as_str().expect("an id"));
+    let id = &found[0]["msgId"];
+    let offset_id = &found[0]["offsetMsgId"];
+    let id = id.as_str().expect("an id");
+    let offset_id = offset_id.as_str().expect("an id");
     for line in [format!("queryMsgById -t T -i {offset_id}"), format!("queryMsgByUniqueKey -t T -i {id}")] {
         assert_eq!(cli.json(&line)["body"], "body 2", "{line}");
     }
-    let (queue, offset) = (&found[0]["queue"], &found[0]["offset"]);
+    let queue = &found[0]["queue"];
+    let offset = &found[0]["offset"];
     let message = cli.json(&format!("queryMsgByOffset -t T -b broker-a -i {queue} -o {offset}"));
     assert_eq!(message["offsetMsgId"], offset_id);
     assert_eq!(cli.json(&format!("queryCq -t T -q {queue} -i 0 -c 1"))[0]["index"], 0);

@@ -94,7 +94,8 @@ fn commands_of_the_guide_restore_messages_and_users() {
 #[test]
 fn interrupted_import_can_be_repeated() {
     let dir = TempDir::new();
-    let (archive, copy) = (dir.join("backup"), dir.join("copy"));
+    let archive = dir.join("backup");
+    let copy = dir.join("copy");
     let server = Server::start(&dir, &Options::default());
     server.create_topic("T", 1);
     send(&mut server.connect(), 0);
@@ -104,7 +105,8 @@ fn interrupted_import_can_be_repeated() {
     let mut command = Command::new(binary());
     command.args(["store", "import", "/dev/stdin", "--dir"]).arg(&copy);
     let mut import = command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("run skylark");
-    let (mut input, bytes) = (import.stdin.take().expect("stdin"), fs::read(&archive).expect("read the archive"));
+    let mut input = import.stdin.take().expect("stdin");
+    let bytes = fs::read(&archive).expect("read the archive");
     let (head, tail) = bytes.split_at(bytes.len() - 1);
     input.write_all(head).expect("write the archive");
     wait_for("the import to write files", TIMEOUT, || dir.join("copy.import/commitlog").exists().then_some(()));
@@ -139,7 +141,8 @@ fn backup_of_running_group_restores_a_group_at_other_addresses() {
     // The second commit is in the log at once, but in the offset file only after the save interval.
     conn.commit("G", "T", 0, 7);
     conn.commit("G", "T", 0, 42);
-    let (store, file) = (old.dir.join(&format!("n{leader}")), old.dir.join("backup.skylark"));
+    let store = old.dir.join(&format!("n{leader}"));
+    let file = old.dir.join("backup.skylark");
     std::thread::scope(|scope| {
         let export = scope.spawn(|| skylark(&["store", "export", "--online", "--dir"], &[&store, &file]));
         (50..10_000).take_while(|_| !export.is_finished()).for_each(|n| send(&mut conn, n));
@@ -172,7 +175,8 @@ fn export_of_stopped_node_restores_a_group_at_the_same_addresses() {
     (0..20).for_each(|n| send(&mut conn, n));
     wait_for_messages(&group, 20);
     (0..3).for_each(|id| group.stop(id));
-    let (store, file) = (group.dir.join("n0"), group.dir.join("backup.skylark"));
+    let store = group.dir.join("n0");
+    let file = group.dir.join("backup.skylark");
     skylark(&["store", "export", "--dir"], &[&store, &file]);
     (0..3).for_each(|id| fs::remove_dir_all(group.store(id)).expect("delete the store"));
     skylark(&["store", "import", "--dir"], &[&store, &file]);

@@ -71,7 +71,8 @@ fn old_cluster_adopts_a_catalog_without_widening_rights() {
     let operator = Operator(namesrv.namesrv.clone(), "--access-key admin --secret-key SECRET1");
     let start =
         |name, settings| Server::start_role(&dir, "broker", name, &format!("{settings}\nnamesrvAddr={}", operator.0));
-    let (a, b) = (start("a", settings("a")), start("b", settings("b")));
+    let a = start("a", settings("a"));
+    let b = start("b", settings("b"));
     let has_both =
         || operator.try_run("catalog create broker-a --dry-run").stdout.contains("message.dedup").then_some(());
     wait_for("both brokers", TIMEOUT, has_both);
@@ -224,7 +225,8 @@ fn restored_owner_undoes_nothing_and_yields_to_its_successor() {
     let (mut cluster, operator) = two_brokers();
     operator.run("user create leaver --password leaver-secret");
     cluster.stop(0);
-    let (store, archive) = (cluster.store(0), cluster.dir.join("backup.skylark"));
+    let store = cluster.store(0);
+    let archive = cluster.dir.join("backup.skylark");
     let transfer = |action| {
         let output = Command::new(binary()).args(["store", action]).arg(&archive).arg("--dir").arg(&store).output();
         assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
@@ -354,7 +356,8 @@ fn retiring_the_owner_needs_no_other_command() {
 #[test]
 fn replica_of_a_retired_broker_stays_out_of_the_routes_until_the_name_has_a_leader() {
     let mut group = Cluster::raft(3);
-    let (_owner, operator) = (group.start_broker("owner", ""), Operator(group.namesrv.namesrv.clone(), INNER));
+    let _owner = group.start_broker("owner", "");
+    let operator = Operator(group.namesrv.namesrv.clone(), INNER);
     wait_for_status(&operator.0, "--expect g,owner", 0, &[]);
     operator.run("catalog create owner");
     operator.settled(5);

@@ -179,7 +179,8 @@ fn cleanup_follows_a_raft_failover() {
 #[test]
 fn tls_and_users() {
     let secure = SecureServer::start();
-    let (namesrv, SecureServer { admin, alice, .. }) = (&secure.server.namesrv, &secure);
+    let namesrv = &secure.server.namesrv;
+    let SecureServer { admin, alice, .. } = &secure;
     assert_delivered(&run_ok(namesrv, &format!("bench --count 50 --json {admin}")).json(), 50);
     let denied = run(namesrv, &format!("bench {alice}"));
     assert!(

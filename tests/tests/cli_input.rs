@@ -154,7 +154,8 @@ fn all_commands_parse_times_alike() {
     stdout_of(&["produce", "T", "old", "-n", &server.namesrv], b"");
     stdout_of(&["admin", "updateSubGroup", "-c", "DefaultCluster", "-g", "G", "-n", &server.namesrv], b"");
     let reset = ["admin", "resetOffsetByTime", "-g", "G", "-t", "T", "--yes", "-n", &server.namesrv, "-s"];
-    let (query, consume) = (["query", "--topic", "T", "--key", "k", "--from"], ["consume", "T", "--from"]);
+    let query = ["query", "--topic", "T", "--key", "k", "--from"];
+    let consume = ["consume", "T", "--from"];
     let produce = ["produce", "T", "x", "--deliver-at"];
     for command in [&reset[..], &query, &consume, &produce] {
         let reason = fails(&[command, &["1766215420"]].concat());
@@ -212,8 +213,8 @@ fn consumer_status_reports_subscription_conflict() {
             "groupName": "G", "consumeType": "CONSUME_PASSIVELY", "messageModel": "CLUSTERING",
             "subscriptionDataSet": [subscription, { "topic": "%RETRY%G", "subString": "*" }],
         });
-        let (mut conn, heartbeat) =
-            (server.connect(), serde_json::json!({ "clientID": tags, "consumerDataSet": [consumer] }));
+        let mut conn = server.connect();
+        let heartbeat = serde_json::json!({ "clientID": tags, "consumerDataSet": [consumer] });
         assert_eq!(conn.call(HEART_BEAT, &[], heartbeat.to_string().as_bytes()).expect("a response").code, 0);
         conn
     });

@@ -194,7 +194,8 @@ fn the_consumers_behind_a_proxy_are_unknown() {
          "groupName": "CID_DefaultHeartBeatSyncerTopic", "consumeType": "CONSUME_PASSIVELY", "messageModel": "BROADCASTING",
          "subscriptionDataSet": [{ "topic": "DefaultHeartBeatSyncerTopic", "subString": "*" }],
         });
-        let (mut proxy, heartbeat) = (old.connect(), json!({ "clientID": "proxy", "consumerDataSet": [consumer] }));
+        let mut proxy = old.connect();
+        let heartbeat = json!({ "clientID": "proxy", "consumerDataSet": [consumer] });
         assert_eq!(proxy.call(34, &[], heartbeat.to_string().as_bytes()).expect("a response").code, 0);
         let report = migration.assert_refused("--cutover", &["a proxy is connected"]);
         assert!(!report.to_string().contains("Syncer"), "{report}");
@@ -236,7 +237,8 @@ fn assert_starts(server: &Server) {
 #[test]
 fn the_start_of_a_queue_survives_a_kill_a_rebuild_and_a_restore() {
     let dir = TempDir::new();
-    let (start, store) = (|| Server::start(&dir, &Options::default()), dir.join("store"));
+    let start = || Server::start(&dir, &Options::default());
+    let store = dir.join("store");
     let restart_twice = || {
         let mut rebuilds = Vec::new();
         for _ in 0..2 {
@@ -263,8 +265,10 @@ fn the_start_of_a_queue_survives_a_kill_a_rebuild_and_a_restore() {
 
 #[test]
 fn a_raft_group_keeps_the_migrated_offsets_through_a_failover() {
-    let (dir, mut group) = (TempDir::new(), Cluster::raft(3));
-    let (old, leader) = (Server::start(&dir, &Options::default()), group.leader());
+    let dir = TempDir::new();
+    let mut group = Cluster::raft(3);
+    let old = Server::start(&dir, &Options::default());
+    let leader = group.leader();
     start_queues(&old);
     Migration { from: &old.namesrv, to: &group.namesrv.namesrv }.run("--cutover");
     group.kill(leader);
@@ -371,7 +375,8 @@ fn lite_topics_and_their_offsets_survive_two_migrations() {
         second.assert_refused("--name first", &["pass another --name"]);
         assert_eq!(second.run("--cutover")["offsets"][0]["lag"], 3);
         for (name, offset) in consumed {
-            let (queue, mut conn) = (format!("%LMQ%$inbox${name}"), home.connect());
+            let queue = format!("%LMQ%$inbox${name}");
+            let mut conn = home.connect();
             assert_eq!((conn.group_offset("workers", &queue, 0), conn.max_offset(&queue, 0)), (Some(offset), 5));
         }
     });
@@ -427,7 +432,8 @@ fn a_killed_run_continues_with_more_topics_than_one_bridge_takes() {
 fn each_cluster_has_its_own_users_and_certificates() {
     let dirs = [TempDir::new(), TempDir::new()];
     let [(old, old_flags), (new, new_flags)] = [0, 1].map(|id| {
-        let (dir, root) = (&dirs[id], dirs[id].path().display());
+        let dir = &dirs[id];
+        let root = dirs[id].path().display();
         write_certificates(dir, vec!["127.0.0.1".into()]);
         let user = json!({ "username": format!("admin{id}"), "password": format!("password{id}") });
         let settings = format!(

@@ -125,7 +125,8 @@ fn masters_slaves_and_namesrvs() {
     wait_for_status(namesrvs, "", 4, &["no-brokers"]);
     let broker =
         |name, settings| Server::start_role(&tmp, "broker", name, &format!("namesrvAddr={namesrvs}\n{settings}"));
-    let (a, b) = (broker("a", "brokerName=a\nhaSlaves=127.0.0.1"), broker("b", "brokerName=b"));
+    let a = broker("a", "brokerName=a\nhaSlaves=127.0.0.1");
+    let b = broker("b", "brokerName=b");
     wait_for_status(namesrvs, "", 3, &["slave-missing", "unreplicated"]);
     let slave = broker("slave", "brokerName=a\nbrokerRole=SLAVE\nbrokerId=1");
     for (master, messages) in [(&a, 3), (&b, 4)] {
@@ -144,7 +145,8 @@ fn masters_slaves_and_namesrvs() {
     let before = topics_and_groups(&b.broker);
     let status = wait_for_status(namesrvs, "--expect a,b --timeout 10s", 0, &[]);
     assert_eq!(topics_and_groups(&b.broker), before);
-    let (brokers, summary) = (&status["brokers"], &status["summary"]);
+    let brokers = &status["brokers"];
+    let summary = &status["summary"];
     assert_eq!(column(brokers, "address"), json!([a.broker, slave.broker, b.broker]));
     assert_eq!(column(brokers, "role"), json!(["master", "slave", "master"]));
     assert_eq!(column(brokers, "writable"), json!([true, false, true]));
@@ -223,7 +225,8 @@ fn raft_group_loses_a_member_and_then_its_quorum() {
     let killed = group.leader();
     group.kill(killed);
     let status = wait_for_status(namesrv, "", 3, &["member-down"]);
-    let (raft, leader) = (&status["raftGroups"][0], group.leader());
+    let raft = &status["raftGroups"][0];
+    let leader = group.leader();
     assert_eq!((&raft["leader"], &raft["toleratedFailures"]), (&json!(format!("n{leader}")), &json!(0)));
     assert!(
         ["missing", "unreachable"].contains(&raft["members"][killed]["state"].as_str().expect("a state")),
@@ -242,7 +245,8 @@ fn raft_group_loses_a_member_and_then_its_quorum() {
 fn lag_is_totaled_if_the_statistics_of_all_groups_exceed_one_frame() {
     let tmp = TempDir::new();
     let server = Server::start(&tmp, &Options::default());
-    let (mut conn, topic) = (server.connect(), "t".repeat(127));
+    let mut conn = server.connect();
+    let topic = "t".repeat(127);
     conn.create_topic(&topic, 1024);
     conn.send(&topic, 0, "", b"x").expect("response").expect("stored");
     // Each of the 81,920 queue entries takes about 240 bytes, and a frame holds 16 MiB.

@@ -44,8 +44,8 @@ fn shows<const N: usize>(addresses: [&str; N], line: &str, text: &str) -> [bool;
 #[test]
 fn changes_reach_masters_slaves_and_namesrvs_and_can_be_repeated() {
     let tmp = TempDir::new();
-    let (first, second) =
-        (Server::start_role(&tmp, "namesrv", "ns1", AUTH), Server::start_role(&tmp, "namesrv", "ns2", AUTH));
+    let first = Server::start_role(&tmp, "namesrv", "ns1", AUTH);
+    let second = Server::start_role(&tmp, "namesrv", "ns2", AUTH);
     let namesrvs = format!("{};{}", first.namesrv, second.namesrv);
     let master = start_broker(&tmp, "master", &namesrvs, MASTER);
 
@@ -77,7 +77,8 @@ fn changes_reach_masters_slaves_and_namesrvs_and_can_be_repeated() {
     admin(&namesrvs, "updateBrokerConfig -c DefaultCluster -k maxMessageSize -v 1234567").expect("updated");
     assert_eq!(shows([all[0], all[1]], "getBrokerConfig", "1234567"), [true; 2]);
 
-    let (down, up) = (first.namesrv.clone(), [&*slave.broker, &*second.namesrv]);
+    let down = first.namesrv.clone();
+    let up = [&*slave.broker, &*second.namesrv];
     first.kill();
     master.kill();
     let error = admin(&namesrvs, "deleteUser -c DefaultCluster -u alice").expect_err("two servers are down");
@@ -111,8 +112,8 @@ fn disconnect_names_a_stopped_broker_even_without_cluster_permissions() {
 #[test]
 fn namesrvs_without_authentication_are_skipped() {
     let tmp = TempDir::new();
-    let (first, second) =
-        (Server::start_role(&tmp, "namesrv", "ns1", ""), Server::start_role(&tmp, "namesrv", "ns2", ""));
+    let first = Server::start_role(&tmp, "namesrv", "ns1", "");
+    let second = Server::start_role(&tmp, "namesrv", "ns2", "");
     let namesrvs = format!("{};{}", first.namesrv, second.namesrv);
     let _master = start_broker(&tmp, "master", &namesrvs, "brokerName=a\n");
     first.kill();

@@ -78,7 +78,8 @@ fn sync_slave_serves_messages_after_master_is_killed() {
     send_signal(&master["pid"], "-KILL");
     wait_for("the cluster status to drop the master", TIMEOUT, || (brokers(&tmp).len() == 3).then_some(()));
     // Move the master's store away until its restart, to show that the slave serves the messages from its own store.
-    let (store, lost) = (tmp.join("cluster/broker-a"), tmp.join("lost"));
+    let store = tmp.join("cluster/broker-a");
+    let lost = tmp.join("lost");
     std::fs::rename(&store, &lost).expect("move the store away");
     let mut conn = connect(slave);
     let pulled = wait_for("the slave to serve the message", TIMEOUT, || {
@@ -118,8 +119,8 @@ fn clients_use_any_namesrv_and_survive_loss_of_a_master() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
         let mut names = cluster.namesrv.split(';').rev();
-        let (namesrv_a, namesrv_b) =
-            (names.next().expect("the last NameServer"), names.next().expect("another NameServer"));
+        let namesrv_a = names.next().expect("the last NameServer");
+        let namesrv_b = names.next().expect("another NameServer");
         let mut clients = Vec::new();
         for name in [namesrv_a, namesrv_b, namesrv_a, namesrv_b] {
             clients.push(Client::connect(name).await.expect("connect"));
@@ -178,7 +179,8 @@ fn consumers_process_disjoint_queues_concurrently() {
     conn.create_topic("work", 6);
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
-        let (mut clients, mut consumers) = (Vec::new(), Vec::new());
+        let mut clients = Vec::new();
+        let mut consumers = Vec::new();
         for _ in 0..6 {
             let client = Client::connect(&cluster.namesrv).await.expect("connect");
             let consumer = client.consumer("G", "work").from(StartFrom::First);
@@ -233,7 +235,8 @@ fn raft_group_starts_from_standalone_store() {
 #[test]
 fn raft_ports_are_reserved_before_their_nodes_start() {
     let tmp = TempDir::new();
-    let (config, log) = (tmp.join("cluster/broker-a-n0.conf"), tmp.join("cluster/broker-a-n0.log"));
+    let config = tmp.join("cluster/broker-a-n0.conf");
+    let log = tmp.join("cluster/broker-a-n0.log");
     std::fs::create_dir(tmp.join("cluster")).expect("create the directory");
     // The command opens the first node's log after it has picked the ports, and blocks until this FIFO has a reader.
     nix::unistd::mkfifo(&log, nix::sys::stat::Mode::S_IRWXU).expect("create the FIFO");
@@ -303,7 +306,8 @@ fn check_messages_return_after_restart(tmp: &TempDir, all: &[Value]) {
 /// Checks that an async master acknowledges messages that its slave does not have, so that a failover loses them.
 fn check_async_master_loses_unreplicated(tmp: &TempDir, all: &[Value]) {
     const UNREPLICATED: i64 = 7;
-    let (master, slave) = (find(all, "broker-a", "master"), find(all, "broker-a", "slave"));
+    let master = find(all, "broker-a", "master");
+    let slave = find(all, "broker-a", "slave");
     send_signal(&slave["pid"], "-KILL");
     let mut conn = connect(master);
     for _ in 0..UNREPLICATED {

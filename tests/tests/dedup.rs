@@ -22,7 +22,8 @@ struct Proxy {
 
 impl Proxy {
     fn listen(self: &Arc<Self>) -> String {
-        let (listener, proxy) = (TcpListener::bind("127.0.0.1:0").expect("bind"), Arc::clone(self));
+        let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
+        let proxy = Arc::clone(self);
         let address = listener.local_addr().expect("an address").to_string();
         spawn(move || {
             for client in listener.incoming().flatten() {
@@ -35,7 +36,8 @@ impl Proxy {
 
     fn forward(&self, mut client: &TcpStream) -> io::Result<()> {
         let mut broker = TcpStream::connect(self.leader.lock().expect("lock").clone())?;
-        let (mut from, mut to) = (client.try_clone()?, broker.try_clone()?);
+        let mut from = client.try_clone()?;
+        let mut to = broker.try_clone()?;
         spawn(move || io::copy(&mut from, &mut to));
         loop {
             let mut len = [0; 4];
@@ -54,8 +56,11 @@ impl Proxy {
 
 #[test]
 fn dropped_acks_and_leader_kills_store_no_duplicate() {
-    let (kills, proxy, logs) = (if soak() { 20 } else { 2 }, Arc::new(Proxy::default()), TempDir::new());
-    let (mut group, count) = (Cluster::builder().raft(3).start_namesrv(), kills * DROPS_PER_KILL + 10);
+    let kills = if soak() { 20 } else { 2 };
+    let proxy = Arc::new(Proxy::default());
+    let logs = TempDir::new();
+    let mut group = Cluster::builder().raft(3).start_namesrv();
+    let count = kills * DROPS_PER_KILL + 10;
     let addresses = [(); 3].map(|()| proxy.listen());
     let start = |group: &mut Cluster, id: usize| {
         group.settings = format!("brokerIP1={}\n", addresses[id]);

@@ -18,7 +18,8 @@ fn now() -> i64 {
 
 #[test]
 fn deferred_messages_survive_store_migration() {
-    let (tmp, java) = (TempDir::new(), Java::Broker.prepare());
+    let tmp = TempDir::new();
+    let java = Java::Broker.prepare();
     let server = Server::start(&tmp, &Options::default());
     server.create_topic(TOPIC, 1);
     let mut conn = server.connect();
@@ -45,7 +46,8 @@ fn deferred_messages_survive_store_migration() {
     wait_for_count(&server, 4);
     assert!(server.stop().success());
 
-    let (dir, file) = (tmp.join("store").display().to_string(), tmp.join("manifest").display().to_string());
+    let dir = tmp.join("store").display().to_string();
+    let file = tmp.join("manifest").display().to_string();
     let arguments = ["--dir", &dir, "--manifest", &file, "--await", &format!("{TOPIC}=40")];
     let (succeeded, reports) = java.start(tmp.path(), &arguments).finish();
     assert!(succeeded, "{reports:?}");

@@ -90,7 +90,8 @@ fn release_tier_kubernetes_cluster_survives_a_lost_node_and_a_rolling_restart() 
 /// Starts the servers in the least convenient order, checks their endpoints, and sets up an application as
 /// docs/operate/deploy.md does.
 fn bootstrap(cluster: &mut Cluster) -> Application {
-    let (namesrvs, brokers) = (cluster.with_role(Role::NameServer), cluster.with_role(Role::Broker));
+    let namesrvs = cluster.with_role(Role::NameServer);
+    let brokers = cluster.with_role(Role::Broker);
     assert_eq!((namesrvs.len(), brokers.len()), (2, 3));
     // The names of the other containers do not resolve yet.
     for &broker in &brokers[..2] {

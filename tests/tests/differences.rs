@@ -17,7 +17,8 @@ fn messages(findings: &Value) -> Vec<&str> {
 #[test]
 fn status_compares_the_users_of_masters_slaves_and_namesrvs() {
     let cluster = Cluster::builder().shared_settings(USERS).start();
-    let (namesrv, port) = (&cluster.namesrv.namesrv, skylark_tests::reserve_address("127.0.0.1"));
+    let namesrv = &cluster.namesrv.namesrv;
+    let port = skylark_tests::reserve_address("127.0.0.1");
     let port = port.rsplit(':').next().expect("a port");
     let master = cluster.start_broker("a", &format!("haSlaves=127.0.0.1\nhaListenPort={port}"));
     let slave = cluster.start_broker("slave", "brokerName=a\nbrokerRole=SLAVE\nbrokerId=1");
@@ -51,7 +52,8 @@ fn status_compares_the_users_of_masters_slaves_and_namesrvs() {
 #[test]
 fn clusters_that_share_a_namesrv_can_have_different_users() {
     let cluster = Cluster::builder().masters(1).shared_settings(USERS).start();
-    let (namesrv, _other) = (&cluster.namesrv.namesrv, cluster.start_broker("b", "brokerClusterName=other"));
+    let namesrv = &cluster.namesrv.namesrv;
+    let _other = cluster.start_broker("b", "brokerClusterName=other");
     wait_for_status(namesrv, &format!("--expect broker-0,b {ADMIN}"), 0, &[]);
     run_ok(namesrv, &format!("user create app --password app-secret -c other {ADMIN}"));
     assert_eq!(wait_for_status(namesrv, ADMIN, 0, &[])["differences"], json!([]));
@@ -95,7 +97,9 @@ fn config_describe_shows_the_source_of_each_value() {
 #[test]
 fn user_is_needed_only_on_the_brokers_of_its_topics() {
     let cluster = Cluster::builder().masters(2).shared_settings(USERS).start();
-    let (namesrv, own, other) = (&cluster.namesrv.namesrv, &cluster.node(0).broker, &cluster.node(1).broker);
+    let namesrv = &cluster.namesrv.namesrv;
+    let own = &cluster.node(0).broker;
+    let other = &cluster.node(1).broker;
     let admin = |line: &str| run_ok(namesrv, &format!("admin {line} {ADMIN}"));
     admin(&format!("updateTopic -t shop-orders -b {own}"));
     admin(&format!("updateTopic -t clicks -b {other}"));

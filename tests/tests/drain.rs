@@ -31,7 +31,8 @@ fn produce(mut conn: Connection, queue: i32, acked: &AtomicUsize) -> Vec<Vec<u8>
 
 /// Consumes and commits until the connection closes. Returns the last acknowledged commit.
 fn consume(mut conn: Connection, queue: i32) -> i64 {
-    let (mut next, mut committed) = (0, 0);
+    let mut next = 0;
+    let mut committed = 0;
     while let Ok(pulled) = conn.pull("T", queue, next, 8, "*") {
         next = pulled.next;
         if conn.try_commit(GROUP, "T", queue, next).is_err() {
@@ -49,8 +50,10 @@ fn shutdown_under_load_keeps_acknowledged_messages() {
         let options = Options { flush, ..Options::default() };
         let server = Server::start(&tmp, &options);
         server.create_topic("T", PRODUCERS as u32);
-        let (acked, connect_all) = (AtomicUsize::new(0), || (0..PRODUCERS).map(|queue| (queue, server.connect())));
-        let (producing, consuming): (Vec<_>, Vec<_>) = (connect_all().collect(), connect_all().collect());
+        let acked = AtomicUsize::new(0);
+        let connect_all = || (0..PRODUCERS).map(|queue| (queue, server.connect()));
+        let producing: Vec<_> = connect_all().collect();
+        let consuming: Vec<_> = connect_all().collect();
         let (sent, committed) = std::thread::scope(|scope| {
             let acked = &acked;
             let producers: Vec<_> =
@@ -85,7 +88,8 @@ fn shutdown_under_load_keeps_acknowledged_messages() {
 /// SIGTERM can arrive at any time, including during recovery after a kill and right after the ready line.
 #[test]
 fn sigterm_during_startup_shuts_down_cleanly() {
-    let (tmp, options) = (TempDir::new(), Options::default());
+    let tmp = TempDir::new();
+    let options = Options::default();
     let server = Server::start(&tmp, &options);
     server.create_topic("T", 1);
     let mut conn = server.connect();

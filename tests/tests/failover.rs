@@ -220,7 +220,8 @@ fn acked_messages_survive_network_partitions() {
             ("one-way", one_way),
         ] {
             group.wait_for_replication();
-            let (leader, since) = (group.leader(), Instant::now());
+            let leader = group.leader();
+            let since = Instant::now();
             partition(network, leader, true);
             load.wait_for_more();
             println!("{kind} {round}: sends resumed after {:?}", load.longest_gap_since(since));

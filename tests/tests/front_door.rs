@@ -24,8 +24,8 @@ const APP: &str = "Authorization: Basic YXBwOmFwcC1zZWNyZXQ=";
 
 /// Starts the nodes of `cluster`, each with a front door, and returns their addresses.
 pub fn start_with_doors(cluster: &mut Cluster) -> Vec<String> {
-    let (settings, doors): (_, Vec<_>) =
-        (cluster.settings.clone(), cluster.nodes.iter().map(|_| reserve_address("127.0.0.1")).collect());
+    let settings = cluster.settings.clone();
+    let doors: Vec<_> = cluster.nodes.iter().map(|_| reserve_address("127.0.0.1")).collect();
     for (id, door) in doors.iter().enumerate() {
         cluster.settings = format!("{settings}frontDoor={door}\n");
         cluster.start(id);
@@ -68,7 +68,8 @@ fn requests_reach_the_broker_that_they_name_and_ambiguous_ones_are_refused() {
     }
     assert_eq!(connect(&cluster.namesrv.namesrv).route("both", "broker-1")["0"], cluster.node(1).broker);
 
-    let (fields, body) = (Connection::send_fields("both", "0", ""), vec![7; 4 << 20]);
+    let fields = Connection::send_fields("both", "0", "");
+    let body = vec![7; 4 << 20];
     let sent = client.call(code::SEND_MESSAGE_V2, &[&fields[..], &[("n", "broker-1")]].concat(), &body);
     assert_eq!(sent.expect("a response").code, 0);
     assert_eq!([0, 1].map(|id| cluster.node(id).connect().max_offset("both", 0)), [0, 1]);
@@ -92,7 +93,8 @@ fn requests_reach_the_broker_that_they_name_and_ambiguous_ones_are_refused() {
 
 #[test]
 fn address_changes_at_runtime_but_the_door_stays_open() {
-    let (tmp, door) = (TempDir::new(), reserve_address("127.0.0.1"));
+    let tmp = TempDir::new();
+    let door = reserve_address("127.0.0.1");
     let options = Options::default().with(&["--front-door", &door]);
     let server = Server::start(&tmp, &options);
     server.create_topic("T", 1);
@@ -139,8 +141,8 @@ fn an_old_java_client_gets_its_retries_or_is_named() {
     assert!(String::from_utf8_lossy(&call(11, "%RETRY%billing", "").body).contains("retry"));
 
     assert!(call(11, "both", "").remark.contains("4.9.8 or later"));
-    let (status, named) =
-        (run(door, "admin", "status"), "cannot serve Java client 4.9.4 at 127.0.0.1 in group billing");
+    let status = run(door, "admin", "status");
+    let named = "cannot serve Java client 4.9.4 at 127.0.0.1 in group billing";
     let text = String::from_utf8_lossy(&status.stdout);
     assert!(!status.status.success() && text.contains(named) && text.contains("4.9.8 or later"), "{text}");
     wait_for("the warning", TIMEOUT, || cluster.node(0).stderr().contains(named).then_some(()));
@@ -182,8 +184,8 @@ fn policies_see_the_address_that_a_trusted_proxy_names() {
     admin(door, "admin createAcl -c DefaultCluster -s User:app -r Topic:orders -a Pub -i 192.0.2.7");
     let v2 = [&b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c"[..], &[192, 0, 2, 7, 192, 0, 2, 1, 0, 1, 0, 2]].concat();
     for address in [door, &cluster.node(1).broker] {
-        let (mut http, client) =
-            (Http::connect(address), grpc::Client::connect(address).with_user("app", "app-secret"));
+        let mut http = Http::connect(address);
+        let client = grpc::Client::connect(address).with_user("app", "app-secret");
         for (list, status) in
             [("192.0.2.7", 200), ("192.0.2.7, 192.0.2.8", 403), ("192.0.2.8, 192.0.2.7, 127.0.0.1", 200)]
         {
@@ -228,7 +230,8 @@ fn stored_message_has_the_address_in_the_proxy_header() {
 
 #[test]
 fn bridge_copies_to_and_from_two_brokers_without_a_timeout() {
-    let (mut cluster, dir) = (Cluster::builder().masters(2).start_namesrv(), TempDir::new());
+    let mut cluster = Cluster::builder().masters(2).start_namesrv();
+    let dir = TempDir::new();
     let door = &start_with_doors(&mut cluster)[0];
     admin(door, "topic create out --queues 2");
     admin(door, "topic create in --queues 1");
@@ -252,7 +255,8 @@ fn bridge_copies_to_and_from_two_brokers_without_a_timeout() {
 
 #[test]
 fn commands_see_each_namesrv_and_the_door_outlasts_them() {
-    let (dir, [door, untrusted]) = (TempDir::new(), ["127.0.0.1"; 2].map(reserve_address));
+    let dir = TempDir::new();
+    let [door, untrusted] = ["127.0.0.1"; 2].map(reserve_address);
     let namesrvs = ["one", "two"].map(|name| Server::start_role(&dir, "namesrv", name, USERS));
     let settings = format!("{USERS}namesrvAddr={};{}\n", namesrvs[0].namesrv, namesrvs[1].namesrv);
     let _untrusted = Server::start_role(
@@ -300,7 +304,9 @@ fn readers_leave_a_frozen_leader() {
         runtime.block_on(async {
             let mut config = skylark::client::config(address);
             // Only the probe can reveal the failure.
-            (config.heartbeat_interval, config.route_interval, config.commit_interval) = (100_000, 600_000, 600_000);
+            config.heartbeat_interval = 100_000;
+            config.route_interval = 600_000;
+            config.commit_interval = 600_000;
             let client = Client::connect_with(config).await.expect("connect");
             let mut consumer = client.consumer(group, "news").from(StartFrom::First).start().expect("a consumer");
             consumer.next().await.expect("a message").ack();

@@ -37,7 +37,8 @@ fn export_and_import_stay_below_the_disk_limit() {
     };
     let assert_refused = |line: &str| {
         let count_files = || fs::read_dir(disk.path()).expect("list the disk").count();
-        let (before, output) = (count_files(), run(line));
+        let before = count_files();
+        let output = run(line);
         assert!(
             !output.status.success() && String::from_utf8_lossy(&output.stderr).contains("40% full"),
             "{line}: {output:?}"

@@ -124,7 +124,8 @@ fn scenarios_pass_through_a_front_door() {
 #[test]
 fn clients_follow_failovers_and_scenarios_pass_on_a_raft_group_that_lost_its_leader() {
     // The long election timeout keeps a busy host from causing an election in the middle of a scenario.
-    let (mut servers, drivers) = (builder().raft(3).settings("raftElectionTimeoutMs=3000\n").start(), Driver::all());
+    let mut servers = builder().raft(3).settings("raftElectionTimeoutMs=3000\n").start();
+    let drivers = Driver::all();
     let cluster = Addresses::of(&servers);
     let mut workloads = Workload::start_all(&cluster, &drivers);
     // The leader gets a new client port, so clients cannot recover by reconnecting to it.
@@ -146,7 +147,8 @@ fn clients_follow_failovers_and_scenarios_pass_on_a_raft_group_that_lost_its_lea
 
 #[test]
 fn clients_recover_from_a_server_crash() {
-    let (mut servers, drivers) = (builder().combined().start(), Driver::all());
+    let mut servers = builder().combined().start();
+    let drivers = Driver::all();
     let cluster = Addresses::of(&servers);
     let mut workloads = Workload::start_all(&cluster, &drivers);
     servers.kill_and_restart_namesrv();
@@ -193,7 +195,8 @@ fn run_concurrently(cluster: &Addresses, drivers: &[Arc<Driver>; 4], scenarios: 
                 scope.spawn(|| {
                     while let Some((run, context)) = next_run() {
                         // A thread of its own catches the run's panic, and puts its name into the message.
-                        let (name, driver) = (context.name.clone(), context.driver);
+                        let name = context.name.clone();
+                        let driver = context.driver;
                         let thread =
                             thread::Builder::new().name(name.clone()).spawn_scoped(scope, move || run(&context));
                         let passed = thread.expect("start a thread").join().is_ok();

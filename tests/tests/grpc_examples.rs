@@ -55,7 +55,8 @@ fn run_quick_start(client: GrpcClient, language: &str, file: &str) {
     let program = client.program(&source);
     let dir = TempDir::new();
     let mut server = Server::start(&dir, &Options::default());
-    let (stdout, stderr) = (dir.join("example.stdout"), dir.join("example.stderr"));
+    let stdout = dir.join("example.stdout");
+    let stderr = dir.join("example.stderr");
     let mut command = program.command(dir.path());
     command.env("ENDPOINT", &server.namesrv);
     command.stdout(File::create(&stdout).expect("create the stdout file"));

@@ -46,7 +46,8 @@ fn acknowledged_messages_and_their_order_survive_kills() {
             set_up(&server);
         }
         state.lock().begin_round();
-        let (state, address) = (&state, server.broker.clone());
+        let state = &state;
+        let address = server.broker.clone();
         thread::scope(|scope| {
             for id in 0..if round < kills { PRODUCERS } else { 0 } {
                 let client = Client::connect(&address).with_id(&format!("producer@{id}"));
@@ -94,10 +95,12 @@ impl State {
     /// Waits until `is_done` holds. Returns `false` if the slower consumer group stalls first.
     fn wait_for(&self, is_done: impl Fn(&Progress) -> bool) -> bool {
         let mut progress = self.lock();
-        let (mut accepted, mut advanced_at) = (progress.min_accepted(), Instant::now());
+        let mut accepted = progress.min_accepted();
+        let mut advanced_at = Instant::now();
         while !is_done(&progress) {
             if progress.min_accepted() > accepted {
-                (accepted, advanced_at) = (progress.min_accepted(), Instant::now());
+                accepted = progress.min_accepted();
+                advanced_at = Instant::now();
             }
             let Some(timeout) = STALL_TIMEOUT.checked_sub(advanced_at.elapsed()) else { return false };
             progress = self.changed.wait_timeout(progress, timeout).unwrap_or_else(PoisonError::into_inner).0;
@@ -132,7 +135,8 @@ struct Progress {
 
 impl Progress {
     fn begin_round(&mut self) {
-        (self.last_ordered, self.is_killed) = ([None; KEYS], false);
+        self.last_ordered = [None; KEYS];
+        self.is_killed = false;
     }
 
     fn total_sent(&self) -> usize {
@@ -217,10 +221,12 @@ impl Consumer {
 
     /// Checks a delivery, and returns the call that accepts or fails it.
     fn process(&self, message: &Proto, progress: &mut Progress) -> (&'static str, Proto) {
-        let (group, system) = (GROUPS[self.group], message.get(3));
+        let group = GROUPS[self.group];
+        let system = message.get(3);
         let id = system.text(3);
         let (key, number) = id.split_once('-').expect("KEY-NUMBER");
-        let (key, number): (usize, usize) = (key.parse().expect("a key"), number.parse().expect("a number"));
+        let key: usize = key.parse().expect("a key");
+        let number: usize = number.parse().expect("a number");
         assert!(message.data(4) == body(key, number), "the body of {id} changed");
         if self.group == ORDERED {
             progress.check_order(key, number);

@@ -25,7 +25,8 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
 fn history_survives_the_loss_of_the_raft_leader() {
     let mut group = Cluster::raft(3);
     let old = group.leader();
-    let (old_id, old_address) = (format!("n{old}"), group.node(old).broker.clone());
+    let old_id = format!("n{old}");
+    let old_address = group.node(old).broker.clone();
     group.node(old).connect().create_topic("orders", 1);
     let history_of = |group: &Cluster, id| admin(group, &["brokerHistory", "-b", &group.node(id).broker]);
     wait_for("each node to count a message", TIMEOUT, || {

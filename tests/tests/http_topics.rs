@@ -78,7 +78,8 @@ fn message_keeps_its_fields_and_any_body() {
 #[test]
 fn idempotency_key_survives_a_restart_and_a_kill() {
     // This test covers guarantee DEL-18. The log spans segments, and has records that exceed one read of recovery.
-    let (tmp, settings) = (TempDir::new(), "mappedFileSizeCommitLog=8388608\n");
+    let tmp = TempDir::new();
+    let settings = "mappedFileSizeCommitLog=8388608\n";
     let send = |server: &Server, keys: std::ops::Range<usize>| -> Vec<_> {
         let send = |key| {
             let body = vec![b'x'; if key % 2 == 0 { 3 << 20 } else { 1 }];
@@ -268,7 +269,8 @@ fn expired_position_is_reported_as_a_gap() {
 
 #[test]
 fn position_from_before_a_restore_moves_back_to_the_new_messages() {
-    let (tmp, restored) = (TempDir::new(), TempDir::new());
+    let tmp = TempDir::new();
+    let restored = TempDir::new();
     let start_with = |dir: &TempDir, bodies: &[&str]| {
         let server = Server::start(dir, &Options::default());
         server.create_topic("t", 1);
@@ -278,7 +280,8 @@ fn position_from_before_a_restore_moves_back_to_the_new_messages() {
         server
     };
     assert!(start_with(&restored, &["saved"]).stop().success());
-    let (server, paths) = (start_with(&tmp, &["saved", "lost", "lost"]), ["/topics/t", "/topics/t/a"]);
+    let server = start_with(&tmp, &["saved", "lost", "lost"]);
+    let paths = ["/topics/t", "/topics/t/a"];
     let ids = paths.map(|path| stream(&server.broker, path, &[]).start_id);
     assert!(server.stop().success());
     let server = start_with(&restored, &["new1", "new2", "new3"]);
@@ -314,7 +317,8 @@ fn curl_sends_and_streams() {
 
 #[test]
 fn idle_connection_of_a_trusted_proxy_outlives_that_of_a_client() {
-    let (first, second) = (TempDir::new(), TempDir::new());
+    let first = TempDir::new();
+    let second = TempDir::new();
     let servers = [start(&first, "trustedProxies=127.0.0.1", &[]), start(&second, "", &[])];
     let mut proxy = Http::connect(&servers[0].namesrv);
     proxy.post("/topics/t", &[], b"x").ok();

@@ -46,7 +46,9 @@ fn java_uses_a_port_that_is_mapped_after_startup() {
         let call = GUIDE.split_once(prefix).and_then(|(_, rest)| rest.split_once(')')).expect(prefix).0;
         call.split('"').skip(1).step_by(2).map(String::from).collect::<Vec<_>>()
     };
-    let (client, tmp, inside) = (Java::V5.prepare(), TempDir::new(), reserve_address("127.0.0.1"));
+    let client = Java::V5.prepare();
+    let tmp = TempDir::new();
+    let inside = reserve_address("127.0.0.1");
     let flags = arguments(".withCommand(").into_iter().skip(3);
     let flags = flags.map(|flag| if flag.ends_with(":9000") { inside.clone() } else { flag }).collect();
     let server = Server::start(&tmp, &Options { extra_args: flags, ..Options::default() });
@@ -79,9 +81,11 @@ fn send_and_consume(client: &JavaClient, version: &str, headers: &str) {
         server.create_topic(&format!("all-{mode}"), 8);
     }
     let mut matching = (0..COUNT).filter(|&index| matches!(tag_of(index), "TagA" | "Aa"));
-    let (expected, last) = (matching.clone().count(), matching.next_back().expect("at least one tag matches"));
+    let expected = matching.clone().count();
+    let last = matching.next_back().expect("at least one tag matches");
 
-    let (count, total) = (COUNT.to_string(), (expected * MODES.len()).to_string());
+    let count = COUNT.to_string();
+    let total = (expected * MODES.len()).to_string();
     let common = ["--namesrv", &server.namesrv, "--group", "tests-all", "--tags", SUBSCRIBED];
     let arguments = [&["both", "--prefix", "all", "--count", &count, "--expect", &total], common.as_slice()].concat();
     let (succeeded, reports) = client.start(tmp.path(), &arguments).finish();

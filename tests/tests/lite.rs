@@ -17,7 +17,8 @@ fn inbox(user: usize) -> String {
 /// Sends each user the message number `round`, and waits for the acknowledgments.
 fn send_round(conn: &mut Connection, round: usize) {
     for user in 0..USERS {
-        let (properties, body) = (format!("__LITE_TOPIC\u{1}u{user}\u{2}"), format!("{user}/{round}"));
+        let properties = format!("__LITE_TOPIC\u{1}u{user}\u{2}");
+        let body = format!("{user}/{round}");
         conn.start_send_with("inbox", -1, &properties, body.as_bytes()).expect("send");
     }
     for _ in 0..USERS {
@@ -82,7 +83,8 @@ fn lite_topics_survive_kill_9() {
 fn consume_wildcard(conn: &mut Connection, filter: impl Fn(&str) -> bool) -> Vec<String> {
     let join = br#"{"subscriptionSet":[{"action":"COMPLETE_ADD","clientId":"c","group":"W","topic":"inbox"}]}"#;
     assert_eq!(conn.call(200_071, &[], join).expect("subscribe").code, 0);
-    let (common, mut acked) = ([("consumerGroup", "W"), ("topic", "inbox")], Vec::new());
+    let common = [("consumerGroup", "W"), ("topic", "inbox")];
+    let mut acked = Vec::new();
     loop {
         let pop = [("clientId", "c"), ("maxMsgNum", "32"), ("invisibleTime", "600000"), ("pollTime", "0")];
         let popped = conn.call(200_070, &[&common[..], &pop].concat(), b"").expect("pop");
@@ -93,7 +95,8 @@ fn consume_wildcard(conn: &mut Connection, filter: impl Fn(&str) -> bool) -> Vec
         let receipt = format!("0 {} 600000 999", popped.number("popTime"));
         for record in parse_records(&popped.body, false) {
             let body = String::from_utf8_lossy(&record.body).into_owned();
-            let (lite, offset) = (record.property("__LITE_TOPIC"), record.property(OFFSET));
+            let lite = record.property("__LITE_TOPIC");
+            let offset = record.property(OFFSET);
             let ack = [("queueId", "0"), ("extraInfo", &*receipt), ("liteTopic", lite), ("offset", offset)];
             if filter(&body) {
                 conn.call_ok(200_051, &[&common[..], &ack].concat());
@@ -186,7 +189,8 @@ fn lite_messages_reach_their_home_through_any_broker() {
     crate::cli_status::wait_for_status(&namesrv, "--expect broker-0,broker-1", 0, &[]);
     crate::cli_status::run_ok(&namesrv, "topic create inbox --queues 2 --broker broker-0");
     crate::cli_status::run_ok(&namesrv, "topic create inbox --queues 8 --broker broker-1");
-    let (mut home, mut other) = (cluster.node(0).connect(), cluster.node(1).connect());
+    let mut home = cluster.node(0).connect();
+    let mut other = cluster.node(1).connect();
     send_round(&mut other, 0);
     send_round(&mut home, 1);
     send_round(&mut other, 2);

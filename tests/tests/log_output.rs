@@ -79,7 +79,8 @@ struct Redirected {
 
 impl Redirected {
     fn start(stdout: impl Into<Stdio>, stderr: impl Into<Stdio>) -> Self {
-        let (tmp, broker) = (TempDir::new(), &*reserve_address("127.0.0.1").leak());
+        let tmp = TempDir::new();
+        let broker = &*reserve_address("127.0.0.1").leak();
         let mut command = Server::command(&tmp.join("store"), &Options { broker, ..Options::default() });
         let child =
             spawn_confined(command.stdin(Stdio::null()).stdout(stdout).stderr(stderr)).expect("start the server");

@@ -24,7 +24,9 @@ fn malformed_frames_do_not_affect_server_or_other_clients() {
     let mut server = Server::start(&tmp, &Options::default());
     server.create_topic("bad", 4);
     server.create_topic("calm", 1);
-    let (next, done, peak) = (AtomicUsize::new(0), AtomicBool::new(false), AtomicUsize::new(0));
+    let next = AtomicUsize::new(0);
+    let done = AtomicBool::new(false);
+    let peak = AtomicUsize::new(0);
 
     // Open connections that send only the start of a frame. Those in `announced` declare a length close to the maximum
     // frame size.

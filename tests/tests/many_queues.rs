@@ -23,7 +23,8 @@ fn many_queues_use_few_resources() {
     drop(conn);
     assert!(server.stop().success());
     // Allow three 4 KiB blocks for each queue and its directory, plus the log and its preallocated space.
-    let (disk, limit) = (tmp.disk_bytes(), topics as u64 * u64::from(QUEUES) * 3 * 4096 + (256 << 20));
+    let disk = tmp.disk_bytes();
+    let limit = topics as u64 * u64::from(QUEUES) * 3 * 4096 + (256 << 20);
     assert!(disk < limit, "{} MiB on disk for {topics} topics", disk >> 20);
 
     let mut server = Server::start(&tmp, &Options::default());

@@ -17,9 +17,11 @@ fn idle_broker_is_small() {
     assert!(sent.is_ok(), "{sent:?}");
     // This test measures five idle seconds, so it has to wait in real time.
     let end = Instant::now() + Duration::from_secs(5);
-    let (mut anonymous, mut resident) = (0, 0);
+    let mut anonymous = 0;
+    let mut resident = 0;
     while Instant::now() < end {
-        (anonymous, resident) = (server.memory("RssAnon"), server.memory("VmRSS"));
+        anonymous = server.memory("RssAnon");
+        resident = server.memory("VmRSS");
         std::thread::sleep(Duration::from_millis(100));
     }
     println!("RssAnon {} KiB, VmRSS {} KiB", anonymous / 1024, resident / 1024);

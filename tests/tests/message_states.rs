@@ -21,8 +21,9 @@ const STATES: [&str; 6] = ["waiting", "inFlight", "failed", "deadLettered", "fil
 
 #[test]
 fn where_reports_each_state_for_each_kind_of_consumer() {
-    let (java, driver, runtime) =
-        (Java::Cases5.prepare(), Driver::start(GrpcClient::Java), Runtime::new().expect("a runtime"));
+    let java = Java::Cases5.prepare();
+    let driver = Driver::start(GrpcClient::Java);
+    let runtime = Runtime::new().expect("a runtime");
     let mut cluster =
         Cluster::builder().masters(2).settings("maxLogBytes=15728640\nmappedFileSizeCommitLog=5242880\n").start();
     let namesrv = cluster.namesrv.namesrv.clone();
@@ -45,7 +46,8 @@ fn where_reports_each_state_for_each_kind_of_consumer() {
     let mut listeners = BTreeMap::new();
     let mut start = |state: &'static str| {
         for kind in KINDS {
-            let (group, tags) = (format!("{kind}-{state}"), if state == "filtered" { "refund" } else { "*" });
+            let group = format!("{kind}-{state}");
+            let tags = if state == "filtered" { "refund" } else { "*" };
             let retries = if state == "deadLettered" { "1s --retry-max-times 0" } else { "1h" };
             cli.text(&format!("group create {group} --retry-policy {retries}"));
             if kind == "java-pop" {
@@ -105,7 +107,8 @@ fn where_reports_each_state_for_each_kind_of_consumer() {
 }
 
 fn open<'a>(driver: &'a Driver, cli: Cli<'_>, mut arguments: Value) -> driver::Client<'a> {
-    (arguments["endpoint"], arguments["topics"]) = (cli.namesrv.into(), json!(["orders"]));
+    arguments["endpoint"] = cli.namesrv.into();
+    arguments["topics"] = json!(["orders"]);
     driver.open(arguments).expect("open a gRPC client")
 }
 
@@ -183,8 +186,8 @@ fn check_remedies(cli: Cli<'_>, broker: &str) {
 }
 
 async fn schedule(client: &Client) {
-    let (producer, order) =
-        (client.producer("shop").expect("a producer"), |key| OutgoingMessage::new("orders", "x").key(key));
+    let producer = client.producer("shop").expect("a producer");
+    let order = |key| OutgoingMessage::new("orders", "x").key(key);
     producer.send(order("scheduled").delay_level(18)).await.expect("send");
     producer.send(order("scheduled").delay(Duration::from_hours(2))).await.expect("send");
     let (sent, handle) =
@@ -195,8 +198,8 @@ async fn schedule(client: &Client) {
 fn check_deferred(cli: Cli<'_>, driver: &Driver) {
     let producer = open(driver, cli, json!({ "kind": "producer" }));
     for (key, end) in [("uncommitted", None), ("rolledBack", Some("rollback")), ("stored", Some("commit"))] {
-        let (message, transaction) =
-            (json!({ "topic": "orders", "body": "x", "keys": [key] }), producer.call("begin", json!({})));
+        let message = json!({ "topic": "orders", "body": "x", "keys": [key] });
+        let transaction = producer.call("begin", json!({}));
         producer.call("send", json!({ "message": message, "transaction": transaction }));
         if let Some(end) = end {
             driver.call(end, &transaction, json!({})).expect(end);

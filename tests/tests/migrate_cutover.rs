@@ -78,7 +78,8 @@ fn a_test_message_in_a_lite_topic_is_found_too() {
     with_servers(|migration, old, new| {
         migration.at_source("topic create inbox --type LITE");
         migration.at_source("group create workers --attribute lite.bind.topic=inbox");
-        let (queue, name) = ("%LMQ%$inbox$ann", "__LITE_TOPIC\u{1}ann\u{2}");
+        let queue = "%LMQ%$inbox$ann";
+        let name = "__LITE_TOPIC\u{1}ann\u{2}";
         send(&old.broker, "inbox", 0, name, 2);
         migration.run("");
         send(&new.broker, "inbox", 0, name, 1);

@@ -54,7 +54,8 @@ fn the_stores_of_version_5_move() {
 }
 
 fn follow_the_guide(java: Java) {
-    let (dir, cluster) = (TempDir::new(), Cluster::builder().start());
+    let dir = TempDir::new();
+    let cluster = Cluster::builder().start();
     let (old, mut source) = Source::start(java, "copy", &dir);
     let _brokers = start_brokers_with(&cluster, BROKERS, SETTINGS);
     let migration = Migration { from: &old, to: &cluster.namesrv.namesrv };
@@ -123,8 +124,8 @@ struct Source {
 impl Source {
     /// Returns the address of the NameServer once the applications run.
     fn start(java: Java, method: &str, dir: &TempDir) -> (String, Self) {
-        let ([namesrv, a, b], path) =
-            ([(); 3].map(|()| reserve_address("127.0.0.1")), dir.path().display().to_string());
+        let [namesrv, a, b] = [(); 3].map(|()| reserve_address("127.0.0.1"));
+        let path = dir.path().display().to_string();
         let mut run =
             java.prepare().with_open_modules().start(dir.path(), &[method, &path, SETTINGS, &namesrv, &a, &b]);
         run.wait_for_report("running");

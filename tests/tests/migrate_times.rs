@@ -35,7 +35,8 @@ fn start(dir: &TempDir, flags: &[&str]) -> Server {
 fn copies_keep_their_times_and_do_not_expire_on_arrival() {
     let dirs = [TempDir::new(), TempDir::new()];
     let [old, new] = dirs.each_ref().map(|dir| start(dir, &[]));
-    let (migration, mut source) = (Migration { from: &old.namesrv, to: &new.namesrv }, old.connect());
+    let migration = Migration { from: &old.namesrv, to: &new.namesrv };
+    let mut source = old.connect();
     migration.at_source("topic create orders --queues 2");
     migration.at_source("topic create inbox --queues 2 --type LITE");
     migration.at_destination("topic create orders --queues 2 --retention 2h");
@@ -50,7 +51,8 @@ fn copies_keep_their_times_and_do_not_expire_on_arrival() {
 
     assert!(new.stop().success());
     let new = start(&dirs[1], &[]);
-    let (mut destination, expected) = (new.connect(), times(&mut source, "orders", 0));
+    let mut destination = new.connect();
+    let expected = times(&mut source, "orders", 0);
     assert_eq!(expected[1].1 - expected[1].0, 60_000);
     assert_eq!(times(&mut destination, "orders", 0), expected);
     assert_eq!(times(&mut destination, "orders", 1), times(&mut source, "orders", 1));
@@ -63,7 +65,8 @@ fn copies_keep_their_times_and_do_not_expire_on_arrival() {
 #[test]
 fn store_times_neither_decrease_in_a_queue_nor_lie_in_the_future() {
     let dir = TempDir::new();
-    let (server, time) = (start(&dir, &[]), hours_ago(1));
+    let server = start(&dir, &[]);
+    let time = hours_ago(1);
     let mut conn = server.connect();
     for stored in [time, time - 1, time + 2 * HOUR_MS] {
         send(&mut conn, ("orders", 0), "", stored);

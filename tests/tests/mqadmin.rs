@@ -175,7 +175,8 @@ const FILES: [(&str, &str); 2] = [
 
 #[test]
 fn mqadmin_output_matches_apache_broker() {
-    let (ours, theirs) = (TempDir::new(), TempDir::new());
+    let ours = TempDir::new();
+    let theirs = TempDir::new();
     let mut server = Server::start(&ours, &Options::default());
     let dir = theirs.join("store").display().to_string();
     let mut apache =
@@ -191,7 +192,8 @@ fn mqadmin_output_matches_apache_broker() {
     });
     apache.kill();
     server.assert_healthy();
-    let (mut unexpected, mut seen) = (String::new(), BTreeSet::new());
+    let mut unexpected = String::new();
+    let mut seen = BTreeSet::new();
     for (command, (theirs, ours)) in COMMANDS.iter().zip(theirs.iter().zip(&ours)) {
         for (side, line) in
             theirs.difference(ours).map(|line| ('<', line)).chain(ours.difference(theirs).map(|line| ('>', line)))

@@ -170,7 +170,8 @@ fn token_survives_restart_until_regenerated() {
 fn browser_needs_own_origin_and_token() {
     let tmp = TempDir::new();
     let server = Server::start(&tmp, &Options::default());
-    let (namesrv, broker) = (&server.namesrv, &server.broker);
+    let namesrv = &server.namesrv;
+    let broker = &server.broker;
     let token = server.playground.split_once("#token=").expect("playground URL has a token").1;
     let own_origin = format!("Origin: http://{namesrv}");
     let with_token = format!("/ws?token={token}");

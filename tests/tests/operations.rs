@@ -18,7 +18,8 @@ fn replicas_accept_the_deletions_that_apache_tools_send_to_all_of_them() {
     const DELETE_TOPIC_IN_BROKER: i32 = 215;
     const DELETE_SUBSCRIPTIONGROUP: i32 = 207;
     let cluster = Cluster::raft(3);
-    let (namesrv, port) = (&cluster.namesrv.namesrv, reserve_address("127.0.0.1").replace("127.0.0.1:", ""));
+    let namesrv = &cluster.namesrv.namesrv;
+    let port = reserve_address("127.0.0.1").replace("127.0.0.1:", "");
     let master = cluster.start_broker("pair", &format!("haSlaves=127.0.0.1\nhaListenPort={port}"));
     let slave = cluster.start_broker("slave", "brokerName=pair\nbrokerRole=SLAVE\nbrokerId=1");
     wait_for_status(namesrv, "--expect g,pair", 0, &[]);
@@ -129,7 +130,8 @@ fn push_consumer_of_apache_moves_back_after_an_empty_start() {
 #[test]
 fn restore_is_a_loss_only_if_the_archive_lacks_messages() {
     let (mut cluster, operator) = two_used_brokers();
-    let (store, archive) = (cluster.store(1), cluster.dir.join("backup.skylark"));
+    let store = cluster.store(1);
+    let archive = cluster.dir.join("backup.skylark");
     let transfer = |action| {
         let output = Command::new(binary()).args(["store", action]).arg(&archive).arg("--dir").arg(&store).output();
         assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
@@ -305,7 +307,8 @@ fn raft_group_has_lost_its_store_only_if_all_nodes_have() {
 #[test]
 fn status_names_the_raft_node_whose_messages_a_stale_majority_lacks() {
     let mut group = Cluster::raft(3);
-    let (namesrv, intact) = (group.namesrv.namesrv.clone(), group.leader());
+    let namesrv = group.namesrv.namesrv.clone();
+    let intact = group.leader();
     let stale = [(intact + 1) % 3, (intact + 2) % 3];
     run_ok(&namesrv, "produce orders old");
     for node in stale {
@@ -336,7 +339,8 @@ fn status_names_the_raft_node_whose_messages_a_stale_majority_lacks() {
 #[test]
 fn status_names_a_node_that_returns_after_its_removal() {
     let mut group = Cluster::raft(3);
-    let (namesrv, leader) = (group.namesrv.namesrv.clone(), group.leader());
+    let namesrv = group.namesrv.namesrv.clone();
+    let leader = group.leader();
     let removed = (leader + 1) % 3;
     wait_for_status(&namesrv, "", 0, &[]);
     group.stop(removed);
@@ -383,7 +387,8 @@ fn retiring_a_lost_broker_keeps_the_topics_that_only_it_had() {
 #[test]
 fn printed_remedy_completes_a_change_of_a_user_that_reached_one_broker() {
     let (cluster, operator) = two_brokers();
-    let (first, second) = (&cluster.node(0).broker, &cluster.node(1).broker);
+    let first = &cluster.node(0).broker;
+    let second = &cluster.node(1).broker;
     let accepted = || [&operator.0, first, second].map(|address| signs_in(address, "app", "second"));
     operator.run(&format!("admin updateUser -u app -p second -b {first}"));
     follow_remedy(&operator, &["users-differ"]);
@@ -402,7 +407,8 @@ fn printed_remedy_completes_a_change_of_a_user_that_reached_one_broker() {
 #[test]
 fn moving_keys_warns_of_apache_producers_and_status_reports_their_pause() {
     let cluster = Cluster::builder().combined().start();
-    let (namesrv, mut java) = (&cluster.namesrv.namesrv, cluster.namesrv.connect());
+    let namesrv = &cluster.namesrv.namesrv;
+    let mut java = cluster.namesrv.connect();
     run_ok(namesrv, "topic create orders --type FIFO --queues 1");
     let warns =
         |flag| run_ok(namesrv, &format!("topic update orders --queues 2 --keep-order {flag}")).stderr.contains("45 s");

@@ -36,7 +36,8 @@ fn output(command: &mut Command) -> Result<String, String> {
 }
 
 fn start_servers(network: &Network, dir: &TempDir) -> (Vec<Option<Server>>, Process) {
-    let (path, ip) = (dir.path().display(), |host| network.address(host));
+    let path = dir.path().display();
+    let ip = |host| network.address(host);
     let start = |host: usize| {
         // The Go remoting client has no TLS, so the ports cannot enforce it.
         let mut settings = format!(
@@ -44,7 +45,8 @@ fn start_servers(network: &Network, dir: &TempDir) -> (Vec<Option<Server>>, Proc
             ip(host)
         );
         if host != NAMESRV {
-            let (name, id) = (["broker-a", "broker-b"][host / 3], host % 3);
+            let name = ["broker-a", "broker-b"][host / 3];
+            let id = host % 3;
             let peers = [0, 1, 2].map(|peer| format!("n{peer}-{}:40911", ip(host - id + peer))).join(";");
             let _ = write!(
                 settings,
@@ -84,7 +86,8 @@ struct GrpcLoad<'a> {
 
 fn open<'a>(driver: &'a Driver, kind: &str, topic: &str) -> Client<'a> {
     let mut arguments = json!({"kind": kind, "endpoint": DOOR, "topics": [topic], "tags": "*", "tls": true});
-    (arguments["user"], arguments["secret"]) = (USER.into(), SECRET.into());
+    arguments["user"] = USER.into();
+    arguments["secret"] = SECRET.into();
     if kind != "producer" {
         arguments["group"] = topic.into();
     }
@@ -93,7 +96,8 @@ fn open<'a>(driver: &'a Driver, kind: &str, topic: &str) -> Client<'a> {
 
 impl GrpcLoad<'_> {
     fn send(&self, body: &str, mut message: Value) {
-        (message["topic"], message["body"]) = (self.topic.as_str().into(), body.into());
+        message["topic"] = self.topic.as_str().into();
+        message["body"] = body.into();
         poll(&format!("a send to {}", self.topic), || self.producer.try_call("send", json!({"message": message})).ok());
     }
 
@@ -140,7 +144,9 @@ impl GrpcLoad<'_> {
 #[test]
 fn all_clients_use_two_raft_groups_through_one_port() {
     // Nothing can be downloaded from inside the test network.
-    let (dir, java, tools) = (TempDir::new(), Java::Soak.prepare(), Java::Tools.prepare());
+    let dir = TempDir::new();
+    let java = Java::Soak.prepare();
+    let tools = Java::Tools.prepare();
     drop(Driver::all());
     output(Command::new("go").args(["build", "-o"]).arg(dir.join("go")).current_dir("go"))
         .expect("build the Go program");
@@ -250,7 +256,8 @@ fn all_clients_use_two_raft_groups_through_one_port() {
         load.wait_for_sends(20, fault);
     }
     load.drain();
-    let (history, mut violations) = (load.finish(), Violations::default());
+    let history = load.finish();
+    let mut violations = Violations::default();
     check_consumers(&history, &mut violations);
     assert!(violations.is_empty(), "{violations}");
     println!("Java: {}", history.progress());

@@ -30,7 +30,8 @@ struct Hosts {
 
 impl Hosts {
     fn new(settings: &str) -> Self {
-        let (dir, [namesrv_port, listen, raft]) = (TempDir::new(), [(); 3].map(|()| reserve_port(&IPS)));
+        let dir = TempDir::new();
+        let [namesrv_port, listen, raft] = [(); 3].map(|()| reserve_port(&IPS));
         let settings = format!("{USERS}{settings}listenPort={listen}\nhaListenPort={raft}\n");
         fs::write(dir.join("broker.conf"), settings).expect("write the settings");
         Self { dir, namesrv_port }
@@ -93,8 +94,8 @@ fn create_app(operator: &Operator) {
 fn wait_until_healthy(operator: &Operator) -> Value {
     wait_for("a healthy group of three", TIMEOUT, || {
         let status = Some(operator.try_run("status --json")).filter(|outcome| outcome.code == 0)?.json();
-        let (group, has_notes) =
-            (&status["raftGroups"][0], status["notes"].as_array().is_some_and(|it| !it.is_empty()));
+        let group = &status["raftGroups"][0];
+        let has_notes = status["notes"].as_array().is_some_and(|it| !it.is_empty());
         (group["members"].as_array()?.len() == 3 && !has_notes).then(|| group.clone())
     })
 }
@@ -151,7 +152,8 @@ fn every_host_serves_every_kind_of_client() {
     assert_eq!(operator.settled(6)["owner"], "broker-a");
     create_app(&operator);
     for server in &servers {
-        let (address, token) = (&server.namesrv, &server.token);
+        let address = &server.namesrv;
+        let token = &server.token;
         post(address, "/topics/orders", &[APP], b"http").ok();
         assert_eq!(stream(address, "/topics/orders?from=first", &[APP]).body(), "http");
         assert_eq!(post(address, "/topics/orders", &[], b"anonymous").status, 401);
@@ -167,7 +169,8 @@ fn every_host_serves_every_kind_of_client() {
 #[test]
 fn separate_hosts_run_the_same_command() {
     let Some(network) = Network::new(4) else { return };
-    let (tmp, list) = (TempDir::new(), [network.host_name(1), network.address(2), network.host_name(0)].join(","));
+    let tmp = TempDir::new();
+    let list = [network.host_name(1), network.address(2), network.host_name(0)].join(",");
     let init = Command::new(binary()).args(["config", "init", "--peers", &list]).arg(tmp.join("mq")).output();
     assert_eq!(Outcome::from(init.expect("run skylark")).code, 0);
     let up = |host: usize| {
@@ -179,7 +182,8 @@ fn separate_hosts_run_the_same_command() {
     let [unlisted] = refusals([&mut up(3)]);
     assert_contains(&unlisted, "none of these is a local address: 10.77.0.3, host0.test is 10.77.0.1, host1.test is");
     let servers = std::thread::scope(|scope| {
-        let (tmp, up) = (&tmp, &up);
+        let tmp = &tmp;
+        let up = &up;
         let threads = [0, 1, 2].map(|host| scope.spawn(move || Server::run(tmp, &mut up(host))));
         threads.map(|thread| thread.join().expect("the host starts"))
     });
@@ -236,7 +240,8 @@ fn mistakes_at_the_first_start_are_named_and_change_no_store() {
     assert_contains(&ambiguous, "choose one with --advertise");
 
     let [first, second] = refusals([&mut hosts.up(1, "123"), &mut hosts.up(2, "124")]);
-    let (ours, theirs) = (hosts.list("123"), hosts.list("124"));
+    let ours = hosts.list("123");
+    let theirs = hosts.list("124");
     assert_contains(&first, &format!("peers is {ours} on 127.0.0.1, but {theirs} on 127.0.0.2"));
     assert_contains(&second, &format!("peers is {theirs} on 127.0.0.2, but {ours} on 127.0.0.1"));
 

@@ -16,7 +16,8 @@ fn log_and_page_name_the_remedy_only_without_a_playground() {
         Server::start(&dirs[2], &Options::default().with(&["--www", &www])),
     ];
     for server in &servers {
-        let (mut stream, mut page) = (TcpStream::connect(&server.namesrv).expect("connect"), String::new());
+        let mut stream = TcpStream::connect(&server.namesrv).expect("connect");
+        let mut page = String::new();
         write!(stream, "GET / HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", server.namesrv).expect("send");
         stream.read_to_string(&mut page).expect("read the response");
         let expected = usize::from(!page.contains("<!doctype html>"));

@@ -8,7 +8,8 @@ const CASES: [&str; 4] = ["popsAndTriesAgain", "popsAndGivesUp", "popsTogether",
 
 #[test]
 fn java_client_pops() {
-    let (client, tmp) = (Java::Cases5.prepare(), TempDir::new());
+    let client = Java::Cases5.prepare();
+    let tmp = TempDir::new();
     let mut server = Server::start(&tmp, &Options::default());
     for case in CASES {
         server.create_topic(&format!("pop-{case}"), 4);

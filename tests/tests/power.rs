@@ -33,11 +33,14 @@ fn power_failure_while_sending(options: Options, rounds: usize) {
     let history = Mutex::new(History::default());
     let mut server = Server::start(&tmp, &options);
     server.create_topic(TOPIC, QUEUES as u32);
-    let (mut verifier, mut lost, mut unknown) = (Verifier::default(), 0, 0);
+    let mut verifier = Verifier::default();
+    let mut lost = 0;
+    let mut unknown = 0;
     for round in 0..rounds {
         let acks = 50 + random.below(if sync { 500 } else { 5000 });
         let started = Instant::now();
-        let (mut failed_at, mut powered_off_at) = (started, started);
+        let mut failed_at = started;
+        let mut powered_off_at = started;
         let mut failed_server = None;
         run_until_crash(server, round, acks, random.bits(), &history, |server| {
             // In some rounds, delay the power failure so that some acks are older than `LOSS_WINDOW`. Even asynchronous

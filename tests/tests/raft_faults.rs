@@ -50,7 +50,8 @@ fn node_that_lost_its_log_does_not_elect_a_leader_without_the_acknowledged_messa
     // This test covers guarantee DEL-6.
     let mut group = Cluster::raft(3);
     let leader = group.leader();
-    let (lagging, damaged) = ((leader + 1) % 3, (leader + 2) % 3);
+    let lagging = (leader + 1) % 3;
+    let damaged = (leader + 2) % 3;
     let mut conn = group.node(leader).connect();
     conn.create_topic("T", 1);
     wait_for_messages(&group, lagging, 0);
@@ -84,7 +85,8 @@ fn node_that_lost_its_log_just_after_a_commit_waits_for_the_node_that_has_it() {
     // This test covers guarantee DEL-6.
     let mut group = Cluster::raft(3);
     let leader = group.leader();
-    let (lagging, damaged) = ((leader + 1) % 3, (leader + 2) % 3);
+    let lagging = (leader + 1) % 3;
+    let damaged = (leader + 2) % 3;
     let mut conn = group.node(leader).connect();
     conn.create_topic("T", 1);
     let mut send = || conn.send("T", 0, "", b"acknowledged").expect("response").expect("send succeeds");

@@ -48,7 +48,8 @@ fn admin(group: &Cluster, args: &[&str]) -> Option<Value> {
 
 /// Returns the HTTP response to `GET /readyz`.
 fn readiness(server: &Server) -> String {
-    let (mut response, mut stream) = (String::new(), TcpStream::connect(&server.broker).expect("connect"));
+    let mut response = String::new();
+    let mut stream = TcpStream::connect(&server.broker).expect("connect");
     stream.write_all(b"GET /readyz HTTP/1.0\r\n\r\n").expect("send the request");
     stream.read_to_string(&mut response).expect("read the response");
     response
@@ -173,7 +174,8 @@ fn status_names_the_leader_and_the_missing_members() {
     let healthy = status(&group, &|row| row["toleratedFailures"] == 1 && row["leader"].is_string());
     assert!(healthy["term"].as_u64() > Some(0), "{healthy}");
     let leader = group.leader();
-    let (first, second) = ((leader + 1) % 3, (leader + 2) % 3);
+    let first = (leader + 1) % 3;
+    let second = (leader + 2) % 3;
     group.kill(first);
     let missing = format!("n{first}: unreachable, last contact ");
     let degraded = status(&group, &|row| row["members"].as_str().is_some_and(|members| members.contains(&missing)));
@@ -197,7 +199,8 @@ fn node_without_the_credentials_gets_no_data() {
     // This test covers guarantee SEC-5.
     let mut group = Cluster::builder().raft(3).settings(CREDENTIALS).start();
     seed(&group, b"first");
-    let (outsider, mut count) = ((group.leader() + 1) % 3, 1);
+    let outsider = (group.leader() + 1) % 3;
+    let mut count = 1;
     wait_for_messages(&group, outsider, 1);
     for (settings, message) in [
         (r#"innerClientAuthenticationCredentials={"accessKey":"inner","secretKey":"wrong"}"#, "authentication failed"),
@@ -235,7 +238,9 @@ fn start_relay(target: String, captured: Arc<Mutex<Vec<u8>>>) -> String {
         for inbound in listener.incoming().flatten() {
             let Ok(outbound) = TcpStream::connect(&target) else { continue };
             for (from, to) in [(&inbound, &outbound), (&outbound, &inbound)] {
-                let (from, to, copy) = (from.try_clone().expect("clone"), to.try_clone().expect("clone"), copy.clone());
+                let from = from.try_clone().expect("clone");
+                let to = to.try_clone().expect("clone");
+                let copy = copy.clone();
                 std::thread::spawn(move || copy(from, to));
             }
         }
@@ -250,7 +255,8 @@ tls.client.authServer=false
 innerClientAuthenticationCredentials={"accessKey":"inner-access-key","secretKey":"right"}"#;
     let mut group = Cluster::raft(3);
     seed(&group, b"first");
-    let (captured, direct) = (Arc::new(Mutex::new(Vec::new())), group.peers.clone());
+    let captured = Arc::new(Mutex::new(Vec::new()));
+    let direct = group.peers.clone();
     let relay = |peer: &String| format!("{}{}", &peer[..3], start_relay(peer[3..].into(), Arc::clone(&captured)));
     let relayed: Vec<String> = direct.iter().map(relay).collect();
     // The run without TLS shows that the relays see the message.

@@ -56,7 +56,8 @@ fn cluster_survives_its_operator() {
 }
 
 fn run_seed(seed: u64, previous_release: Option<PathBuf>) {
-    let (java, mut seeds) = (Java::Soak.prepare(), Random::new(seed));
+    let java = Java::Soak.prepare();
+    let mut seeds = Random::new(seed);
     let features = Features::draw(&mut seeds, seed);
     println!("\ncargo xtask soak random_operations --seed {seed}\n{features:?}");
     let mut trial = Trial {

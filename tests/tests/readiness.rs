@@ -26,7 +26,8 @@ fn namesrv_is_not_ready_without_routes() {
 fn kubernetes_probe_needs_only_one_registration() {
     const PATH: &str = "/readyz?registered=once";
     assert!(include_str!("../../deploy/kubernetes/broker.yaml").contains(PATH));
-    let (dir, address) = (TempDir::new(), reserve_address("127.0.0.1"));
+    let dir = TempDir::new();
+    let address = reserve_address("127.0.0.1");
     let broker = reserve_address("127.0.0.1");
     let start = |role, listen: &str, settings: &str| {
         Server::run(
@@ -55,7 +56,8 @@ fn server_is_not_ready_without_its_key_set() {
 
 #[test]
 fn broker_registers_again_once_its_files_have_the_new_ca() {
-    let (server, client) = (TempDir::new(), TempDir::new());
+    let server = TempDir::new();
+    let client = TempDir::new();
     let renew = || write_certificates(&server, vec!["127.0.0.1".into()]);
     let distribute = |names: &[&str]| {
         for name in names {

@@ -16,7 +16,8 @@ fn is_registered(namesrv: &Server, broker: &Server) -> bool {
 #[test]
 fn silent_broker_loses_its_name_and_a_live_one_keeps_it() {
     let cluster = Cluster::builder().start();
-    let (namesrv, start_broker) = (&cluster.namesrv, |store| cluster.start_broker(store, "brokerName=a"));
+    let namesrv = &cluster.namesrv;
+    let start_broker = |store| cluster.start_broker(store, "brokerName=a");
     let first = start_broker("first");
     wait_for("the first broker to register", TIMEOUT, || is_registered(namesrv, &first).then_some(()));
     // A stopped process keeps its connection open and does not respond, like a host that vanished.

@@ -85,7 +85,8 @@ fn cluster_started_by_hand_on_loopback_needs_no_flag() {
 fn relay_reaches_only_registered_brokers_and_needs_the_token() {
     let tmp = TempDir::new();
     let namesrv = start_namesrv(&tmp, &[]);
-    let (address, token) = (&namesrv.namesrv, token(&namesrv));
+    let address = &namesrv.namesrv;
+    let token = token(&namesrv);
     let (broker, _dir) = start_broker(Command::new(binary()), address, "a", &[]);
     let to = broker.broker.clone();
 
@@ -157,7 +158,8 @@ fn exposed_namesrv_relays_only_to_allowed_networks() {
 
 #[test]
 fn broker_that_enforces_tls_is_reached_with_relay_tls() {
-    let (tmp, other_ca) = (TempDir::new(), TempDir::new());
+    let tmp = TempDir::new();
+    let other_ca = TempDir::new();
     write_certificates(&tmp, vec!["127.0.0.1".into()]);
     write_certificates(&other_ca, vec!["127.0.0.1".into()]);
     let [ca, cert, key] = ["ca.pem", "server.pem", "server.key"].map(|name| tmp.join(name).display().to_string());

@@ -172,7 +172,8 @@ fn assert_no_repetition(conn: &mut Connection) {
 #[test]
 fn killed_broker_repeats_no_delivery() {
     // This test covers guarantee DEL-2.
-    let (tmp, options) = (TempDir::new(), Options::default());
+    let tmp = TempDir::new();
+    let options = Options::default();
     let server = Server::start(&tmp, &options);
     deliver_deferred(&mut server.connect());
     server.kill();

@@ -43,7 +43,8 @@ fn latest_java_slave_replicates_from_skylark_master() {
 }
 
 fn run_java_slave(version: Java) {
-    let (ours, theirs) = (TempDir::new(), TempDir::new());
+    let ours = TempDir::new();
+    let theirs = TempDir::new();
     let options = Options::default().with(&["--segment-size", SMALL_SEGMENT, "--ha-slaves", "127.0.0.1"]);
     let server = Server::start(&ours, &options);
     // Write half of the log, then restart the master. The master must then verify the checksums of that older data
@@ -51,7 +52,8 @@ fn run_java_slave(version: Java) {
     let first = send_mixed(&server, 10_000);
     assert!(server.stop().success());
     let server = Server::start(&ours, &options);
-    let (dir, file) = (theirs.join("store").display().to_string(), theirs.join("manifest").display().to_string());
+    let dir = theirs.join("store").display().to_string();
+    let file = theirs.join("manifest").display().to_string();
     let arguments =
         ["--dir", &dir, "--manifest", &file, "--namesrv", &server.namesrv, "--id", "1", "--segment", SMALL_SEGMENT];
     let awaited = ["--topic", "store-sent", "--await", "done=1"];
@@ -64,7 +66,8 @@ fn run_java_slave(version: Java) {
     java.wait_for_report("written");
     let (succeeded, reports) = java.finish();
     assert!(succeeded, "{reports:?}");
-    let (slave, offsets) = (Manifest::read(std::path::Path::new(&file)), second.offsets());
+    let slave = Manifest::read(std::path::Path::new(&file));
+    let offsets = second.offsets();
     let master = Manifest::query(&mut server.connect(), &offsets);
     master.assert_same(&slave, &["message", "queue", "offset"], "Java slave of a Skylark master");
     first.assert_in(&slave);
@@ -82,7 +85,8 @@ fn skylark_slave_replicates_from_latest_java_master() {
 }
 
 fn run_java_master(version: Java) {
-    let (theirs, ours) = (TempDir::new(), TempDir::new());
+    let theirs = TempDir::new();
+    let ours = TempDir::new();
     let dir = theirs.join("store").display().to_string();
     let arguments = ["--dir", &dir, "--serve", "true", "--count", "20000", "--segment", SMALL_SEGMENT];
     let mut java = version.prepare().start(theirs.path(), &arguments);
@@ -114,7 +118,9 @@ fn run_java_master(version: Java) {
 /// A slave whose log has diverged quarantines the diverged segments and resumes replication.
 #[test]
 fn diverged_slave_resyncs_with_master() {
-    let (cluster, ours, other) = (Cluster::builder().start(), TempDir::new(), TempDir::new());
+    let cluster = Cluster::builder().start();
+    let ours = TempDir::new();
+    let other = TempDir::new();
     let namesrv = &cluster.namesrv.namesrv;
     let master = |tmp, name| start_master(tmp, namesrv, name, "ASYNC_MASTER");
     let send_many = |server: &Server, topic: &str, count: usize| {
@@ -158,7 +164,8 @@ fn diverged_slave_resyncs_with_master() {
 #[test]
 fn java_client_survives_raft_leader_failure() {
     // DEL-6: the client finds the new leader when it refreshes its routes, which this test makes it do every second.
-    let (mut group, logs) = (Cluster::raft(3), TempDir::new());
+    let mut group = Cluster::raft(3);
+    let logs = TempDir::new();
     let leader = group.leader();
     let mut conn = group.node(leader).connect();
     conn.create_topic("lives-sync", 4);
@@ -182,11 +189,14 @@ fn java_client_survives_raft_leader_failure() {
 #[test]
 fn promoted_slave_delivers_deferred_messages() {
     // This test covers guarantee DEL-9.
-    let (cluster, ours, other) = (Cluster::builder().start(), TempDir::new(), TempDir::new());
+    let cluster = Cluster::builder().start();
+    let ours = TempDir::new();
+    let other = TempDir::new();
     let namesrv = &cluster.namesrv.namesrv;
     let master = |tmp: &TempDir, role| start_master(tmp, namesrv, "broker-a", role);
     let now = || SystemTime::UNIX_EPOCH.elapsed().expect("clock is after 1970").as_millis() as i64;
-    let (first, replica) = (master(&ours, "SYNC_MASTER"), start_slave(&other, namesrv, SMALL_SEGMENT));
+    let first = master(&ours, "SYNC_MASTER");
+    let replica = start_slave(&other, namesrv, SMALL_SEGMENT);
     let mut conn = first.connect();
     conn.create_topic("waits", 1);
     let mut send = |properties: &str, body: &str| {
@@ -225,7 +235,8 @@ fn promoted_slave_delivers_deferred_messages() {
 #[test]
 fn slave_repairs_corrupt_record_from_master() {
     // This test covers guarantee STO-3.
-    let (ours, other) = (TempDir::new(), TempDir::new());
+    let ours = TempDir::new();
+    let other = TempDir::new();
     let options = Options::default().with(&["--segment-size", SMALL_SEGMENT, "--ha-slaves", "127.0.0.1"]);
     let server = Server::start(&ours, &options);
     server.create_topic("corrupt", 1);

@@ -128,7 +128,8 @@ fn deleted_message_leaves_a_quiet_store_and_its_replica() {
     let slave = cluster.start_broker("slave", "brokerName=a\nbrokerRole=SLAVE\nbrokerId=1");
     wait_for_slave(&master, &slave);
     for (server, name) in [(&master, "master"), (&slave, "slave")] {
-        let (mut conn, log) = (server.connect(), cluster.dir.join(name).join("commitlog"));
+        let mut conn = server.connect();
+        let log = cluster.dir.join(name).join("commitlog");
         wait_for("the deletion of the first segment", TIMEOUT, || {
             conn.call_ok(DELETE_EXPIRED_COMMITLOG, &[]);
             (!log.join("00000000000000000000").exists()).then_some(())
@@ -214,7 +215,8 @@ fn send_audit(conn: &mut Connection) -> Vec<Record> {
 /// Sends other traffic until retention has deleted all current segments.
 fn replace_log(conn: &mut Connection) {
     conn.create_topic("clicks", 1);
-    let (end, body) = (conn.max_offset("clicks", 0), vec![1; 60_000]);
+    let end = conn.max_offset("clicks", 0);
+    let body = vec![1; 60_000];
     wait_for("the deletion of the segments", TIMEOUT, || {
         for _ in 0..10 {
             conn.send("clicks", 0, "", &body).expect("a response").expect("the oldest clicks yield");

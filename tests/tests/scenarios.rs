@@ -24,7 +24,8 @@ fn steps() -> impl Iterator<Item = Step> {
     lines.map(|line| {
         let (step, expected) = line.split_once("=>").unwrap_or((line, ""));
         let mut words = step.split_whitespace();
-        let (verb, topic) = (words.next().expect("a verb"), words.next().expect("a topic"));
+        let verb = words.next().expect("a verb");
+        let topic = words.next().expect("a topic");
         let (options, positional): (Vec<_>, Vec<_>) = words.partition(|word| word.contains('='));
         let options = options.into_iter().filter_map(|option| option.split_once('=')).collect();
         Step {
@@ -97,7 +98,8 @@ fn run_scenarios(tmp: &Path, namesrv: &str) {
 }
 
 async fn run_step(client: &Client, step: &Step) -> Result<String, ClientError> {
-    let (topic, argument) = (format!("rust-{}", step.topic), step.argument);
+    let topic = format!("rust-{}", step.topic);
+    let argument = step.argument;
     let option = |name| step.options.get(name).copied();
     let group = format!("rust-{}", option("group").unwrap_or_default());
     let producer = client.producer("scenarios")?;
@@ -108,8 +110,8 @@ async fn run_step(client: &Client, step: &Step) -> Result<String, ClientError> {
             if let Some(size) = option("large") {
                 message.body = vec![0; size.parse().expect("a size")];
             }
-            (message.tag, message.keys) =
-                (option("tag").map(Into::into), option("keys").into_iter().map(Into::into).collect());
+            message.tag = option("tag").map(Into::into);
+            message.keys = option("keys").into_iter().map(Into::into).collect();
             let sharding_key = option("by");
             let message = if let Some(sharding_key) = sharding_key { message.by(sharding_key) } else { message };
             let sent = producer.send(message).await?;
@@ -207,7 +209,8 @@ async fn consume(
     if is_ordered {
         builder = builder.ordered();
     }
-    let (mut consumer, mut found) = (builder.start()?, Vec::new());
+    let mut consumer = builder.start()?;
+    let mut found = Vec::new();
     while found.len() < count {
         let message = consumer.next().await.expect("a message");
         let parts = message.text().into_iter().chain(message.tag()).chain(message.keys());

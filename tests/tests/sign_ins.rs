@@ -19,7 +19,8 @@ const AUTHENTICATE: i32 = 190_005;
 fn every_listener_counts_and_logs_refused_sign_ins() {
     let mut cluster = Cluster::builder().masters(1).shared_settings(USERS).start_namesrv();
     let door = start_with_doors(&mut cluster).remove(0);
-    let (namesrv, broker) = (&cluster.namesrv.namesrv, &cluster.node(0).broker);
+    let namesrv = &cluster.namesrv.namesrv;
+    let broker = &cluster.node(0).broker;
     run_ok(namesrv, &format!("user create app --password app-secret {ADMIN}"));
     run_ok(namesrv, &format!("user update app --status disable {ADMIN}"));
     let attempts = [

@@ -42,7 +42,8 @@ fn skylark_store_round_trips_with_small_segments() {
 }
 
 fn from_java_and_back(count: usize, segment: Option<&str>, java_shutdown: Shutdown, skylark_shutdown: Shutdown) {
-    let (tmp, java) = (TempDir::new(), Java::Broker.prepare());
+    let tmp = TempDir::new();
+    let java = Java::Broker.prepare();
     let first = run_java_broker(&java, &tmp, segment, count, true, java_shutdown, false);
     assert!(first.count("message") >= count, "Java wrote {} messages", first.count("message"));
     assert!(first.count("offset") > 100 && first.count("key") > 30 && first.count("group") == 5);
@@ -69,7 +70,8 @@ fn from_java_and_back(count: usize, segment: Option<&str>, java_shutdown: Shutdo
 }
 
 fn from_skylark_to_java(count: usize, segment: Option<&str>, shutdown: Shutdown, options: &Options) {
-    let (tmp, java) = (TempDir::new(), Java::Broker.prepare());
+    let tmp = TempDir::new();
+    let java = Java::Broker.prepare();
     let options = Options { broker: "[::1]:0", ..options.clone() };
     let options = segment.map_or(options.clone(), |size| options.with(&["--segment-size", size]));
     let server = Server::start(&tmp, &options);
@@ -125,8 +127,10 @@ fn run_java_broker(
     shutdown: Shutdown,
     expect_unclean: bool,
 ) -> Manifest {
-    let (dir, file) = (tmp.join("store").display().to_string(), tmp.join("manifest").display().to_string());
-    let (count, seed) = (count.to_string(), count.to_string());
+    let dir = tmp.join("store").display().to_string();
+    let file = tmp.join("manifest").display().to_string();
+    let seed = count.to_string();
+    let count = count.to_string();
     let mut arguments = vec!["--dir", &dir, "--manifest", &file, "--count", &count, "--seed", &seed];
     arguments.extend(segment.iter().flat_map(|size| ["--segment", size]));
     arguments.extend(with_deferred.then_some(["--later", "true"]).into_iter().flatten());
@@ -192,7 +196,9 @@ pub fn send_mixed(server: &Server, count: usize) -> SentData {
     for (topic, queues) in TOPICS {
         server.create_topic(topic, queues as u32);
     }
-    let (mut random, mut sent, mut in_flight) = (Random::new(count as u64), SentData::default(), HashMap::new());
+    let mut random = Random::new(count as u64);
+    let mut sent = SentData::default();
+    let mut in_flight = HashMap::new();
     let mut number = 0;
     while number < count || !in_flight.is_empty() {
         if number < count && in_flight.len() < IN_FLIGHT {

@@ -74,7 +74,8 @@ fn old_store_seeds_raft_group() {
 #[test]
 fn old_raft_group_opens_intact() {
     let mut group = Cluster::builder().raft(3).start_namesrv();
-    (group.name, group.settings) = ("orders-a", "mappedFileSizeCommitLog=262144\n".into());
+    group.name = "orders-a";
+    group.settings = "mappedFileSizeCommitLog=262144\n".into();
     unpack("group-7783ff3.tgz", &group.dir);
     group.start_all();
     group.leader();
@@ -89,7 +90,8 @@ fn old_raft_group_opens_intact() {
 
 #[test]
 fn old_store_replicates_to_slave() {
-    let (tmp, slave_dir) = (TempDir::new(), TempDir::new());
+    let tmp = TempDir::new();
+    let slave_dir = TempDir::new();
     unpack(STORE, &tmp);
     let master = Server::start(&tmp, &Options::default().with(&["--ha-slaves", "127.0.0.1"]));
     let slave = replication::start_slave(&slave_dir, &master.namesrv, "262144");

@@ -36,7 +36,8 @@ fn confined_server_reads_messages_that_are_not_in_memory() {
     let status = fs::read_to_string(format!("/proc/{}/status", server.pid())).expect("the server's status");
     assert!(status.contains("Seccomp:\t2"), "the harness did not confine the server:\n{status}");
     server.create_topic("T", 1);
-    let (mut conn, body) = (server.connect(), |n: usize| vec![n as u8; 10_000]);
+    let mut conn = server.connect();
+    let body = |n: usize| vec![n as u8; 10_000];
     for n in 0..200 {
         conn.send("T", 0, "", &body(n)).expect("a response").expect("stored");
     }

@@ -9,7 +9,9 @@ fn clients_and_commands_reach_a_server_that_enforces_tls() {
     let tmp = TempDir::new();
     write_certificates(&tmp, vec!["127.0.0.1".into()]);
     let path = |name: &str| tmp.join(name).to_str().expect("UTF-8 text").to_owned();
-    let (ca, cert, key) = (path("ca.pem"), path("server.pem"), path("server.key"));
+    let ca = path("ca.pem");
+    let cert = path("server.pem");
+    let key = path("server.key");
     let options = Options::default().with(&["--tls", "enforcing", "--tls-cert", &cert, "--tls-key", &key]);
     let mut server = Server::start(&tmp, &options);
     assert!(server.playground.starts_with("https://"), "{}", server.playground);
@@ -71,7 +73,8 @@ fn up_registers_its_broker_with_a_client_certificate() {
 
 #[test]
 fn up_refuses_to_start_without_an_acceptable_client_certificate() {
-    let (tmp, other_ca) = (TempDir::new(), TempDir::new());
+    let tmp = TempDir::new();
+    let other_ca = TempDir::new();
     write_certificates(&tmp, vec!["127.0.0.1".into()]);
     write_certificates(&other_ca, vec!["127.0.0.1".into()]);
     let [_, cert, key] = pem_files(&other_ca);

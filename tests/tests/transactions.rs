@@ -19,7 +19,8 @@ fn java_5_transactions_request_reply_and_recall() {
 }
 
 fn run_cases(java: Java, cases: &[&str]) {
-    let (client, tmp) = (java.prepare(), TempDir::new());
+    let client = java.prepare();
+    let tmp = TempDir::new();
     let mut server = Server::start(&tmp, &Options::default().with(&SHORT_TIMEOUTS));
     for case in cases {
         server.create_topic(&format!("followup-{case}"), 4);
@@ -41,7 +42,8 @@ fn run_cases(java: Java, cases: &[&str]) {
 fn open_transactions_survive_store_migration() {
     const TOPIC: &str = "store-half";
     const DISCARD_TOPIC: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
-    let (tmp, java) = (TempDir::new(), Java::Broker.prepare());
+    let tmp = TempDir::new();
+    let java = Java::Broker.prepare();
     let server = Server::start(&tmp, &Options::default());
     server.create_topic(TOPIC, 1);
     let mut conn = server.connect();
@@ -64,7 +66,8 @@ fn open_transactions_survive_store_migration() {
 
     // Apache RocketMQ stores a new copy of a half message on each transaction check. Wait for six half messages: the
     // four originals, plus a copy for each of the two open transactions.
-    let (dir, file) = (tmp.join("store").display().to_string(), tmp.join("manifest").display().to_string());
+    let dir = tmp.join("store").display().to_string();
+    let file = tmp.join("manifest").display().to_string();
     let arguments = ["--dir", &dir, "--manifest", &file, "--check", "500", "--await", "RMQ_SYS_TRANS_HALF_TOPIC=6"];
     let (succeeded, reports) = java.start(tmp.path(), &arguments).finish();
     assert!(succeeded, "{reports:?}");

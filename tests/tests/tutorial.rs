@@ -40,7 +40,8 @@ pub fn parse_steps(page: &'static str) -> Vec<Step> {
 /// Returns whether `output` matches `pattern`. `...` matches any text within a line or, as the last line, all remaining
 /// lines.
 fn output_matches(pattern: &str, output: &str) -> bool {
-    let (mut patterns, mut lines): (Vec<_>, Vec<_>) = (pattern.lines().collect(), output.lines().collect());
+    let mut patterns: Vec<_> = pattern.lines().collect();
+    let mut lines: Vec<_> = output.lines().collect();
     if patterns.pop_if(|last| *last == "...").is_some() {
         lines.truncate(patterns.len());
     }
@@ -63,7 +64,8 @@ struct Process {
 impl Process {
     /// Runs `command` in a shell whose `PATH` contains only `dir`. `name` identifies the output files.
     fn spawn(dir: &TempDir, name: &str, command: &str, namesrv: Option<&str>) -> Self {
-        let (stdout, stderr) = (dir.join(&format!("{name}.stdout")), dir.join(&format!("{name}.stderr")));
+        let stdout = dir.join(&format!("{name}.stdout"));
+        let stderr = dir.join(&format!("{name}.stderr"));
         let child = Command::new("/bin/sh")
             .args(["-c", &format!("exec {command}")])
             .current_dir(dir.path())
@@ -115,7 +117,8 @@ impl Server {
             Some(process.stdout()).filter(|output| output.contains("skylark consume") && output.ends_with('\n'))
         });
         let address = |label| output.split_whitespace().skip_while(|word| *word != label).nth(1).expect(label);
-        let (namesrv, broker) = (address("NameServer"), address("Broker"));
+        let namesrv = address("NameServer");
+        let broker = address("Broker");
         let with_default_ports = output
             .replace(&format!(" --namesrv {namesrv}"), "")
             .replace(namesrv, "127.0.0.1:9876")

@@ -111,7 +111,8 @@ fn clone_group_offset_needs_no_extra_permission() {
 #[test]
 fn namesrv_accepts_only_authenticated_brokers() {
     let tmp = TempDir::new();
-    let (settings, wrong_settings) = (tmp.join("good.conf"), tmp.join("bad.conf"));
+    let settings = tmp.join("good.conf");
+    let wrong_settings = tmp.join("bad.conf");
     let inner = |secret| {
         format!("innerClientAuthenticationCredentials={{\"accessKey\":\"inner\",\"secretKey\":\"{secret}\"}}\n")
     };

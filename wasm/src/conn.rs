@@ -47,7 +47,8 @@ pub(crate) struct Conn {
 
 impl Conn {
     pub(crate) fn new(session: Session, link: Link, dialing: Option<LinkId>, addrs: ConnAddrs) -> Self {
-        let (input, output) = (Vec::new(), Vec::new());
+        let input = Vec::new();
+        let output = Vec::new();
         Self {
             link,
             dialing,

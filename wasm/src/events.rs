@@ -67,7 +67,8 @@ impl Listener {
             ServerEvent::LogFull { .. } => self.set_shortage(Shortage::Log, true),
             ServerEvent::LogRecovered => self.set_shortage(Shortage::Log, false),
             ServerEvent::MessagesLost(loss) => {
-                let (count, message) = (loss.messages as f64, &loss.to_string());
+                let count = loss.messages as f64;
+                let message = &loss.to_string();
                 self.emit(&StoreEvent::Lost { group: &loss.group, topic: &loss.topic, count, message });
             }
             ServerEvent::HeldMessagesDropped { topic, messages } => {
@@ -84,7 +85,8 @@ impl Listener {
 
     /// Emits [`StoreEvent::Full`] when the first shortage begins and when the last one ends.
     pub(crate) fn set_shortage(&self, shortage: Shortage, is_active: bool) {
-        let (before, bit) = (self.shortages.get(), shortage as u8);
+        let before = self.shortages.get();
+        let bit = shortage as u8;
         let after = if is_active { before | bit } else { before & !bit };
         self.shortages.set(after);
         if (before == 0) != (after == 0) {

@@ -162,7 +162,8 @@ impl Guard {
     /// Returns whether the input `buffers` of all guarded connections, given by size, exceed the total limit or the
     /// limit of this connection's subject (SEC-10). All unauthenticated connections count as one subject.
     pub(crate) fn exceeds_input_limit<'a>(&self, buffers: impl Iterator<Item = (&'a Self, usize)>) -> bool {
-        let (mut total, mut own) = (0, 0);
+        let mut total = 0;
+        let mut own = 0;
         for (guard, bytes) in buffers.filter(|(_, bytes)| *bytes > FREE_INPUT_BYTES) {
             total += bytes;
             own += if guard.principal.identity() == self.principal.identity() { bytes } else { 0 };

@@ -153,7 +153,8 @@ fn build_development(project: &Project, toolchain: &WasmToolchain, config: &Conf
 fn build_release(project: &Project, toolchain: &WasmToolchain, node: &Node, config: &Config, dir: &Path) -> Result<()> {
     let cargo_turn = Mutex::new(());
     let build = |name: &str, variant: &Variant, bindgen: &Path| {
-        let (module, features) = (dir.join(format!("{name}.wasm")), variant.features.join(","));
+        let module = dir.join(format!("{name}.wasm"));
+        let features = variant.features.join(",");
         let llvm_args = format!("-Cllvm-args={}", variant.llvm_args.as_ref().unwrap_or(&config.llvm_args));
         let mut options = vec!["--no-default-features", "--features", &features];
         // Cargo writes every variant to the same file, so it cannot tell which variants are up to date.
@@ -217,7 +218,8 @@ pub(crate) fn pack(project: &Project, _args: &PackArgs) -> Result<()> {
 
 /// Packs the package that is already built into `dir`, and returns the path of the tarball.
 pub(crate) fn write_tarball(project: &Project, dir: &Path) -> Result<PathBuf> {
-    let (package, tarball) = (package_dir(project), dir.join(TARBALL));
+    let package = package_dir(project);
+    let tarball = dir.join(TARBALL);
     make_dir(dir)?;
     manual::add_to_package(project, &package)?;
     let mut npm = project.command("npm");
@@ -234,7 +236,8 @@ pub(crate) fn write_tarball(project: &Project, dir: &Path) -> Result<PathBuf> {
 
 /// Prints the size of the tarball in `dir`, and fails if it exceeds its limit.
 pub(crate) fn check_tarball(project: &Project, dir: &Path) -> Result<()> {
-    let (size, limit) = (fs::metadata(dir.join(TARBALL))?.len(), read_config(project)?.tarball_limit);
+    let size = fs::metadata(dir.join(TARBALL))?.len();
+    let limit = read_config(project)?.tarball_limit;
     project.print(&format!("  the tarball: {size} bytes (limit {limit})"));
     ensure!(size <= limit, "the tarball is {size} bytes, which exceeds its limit of {limit} in wasm-pack.toml");
     Ok(())
@@ -242,7 +245,8 @@ pub(crate) fn check_tarball(project: &Project, dir: &Path) -> Result<()> {
 
 /// Checks the named `modules` of the built package, or all if none is named.
 pub(crate) fn check_modules(project: &Project, modules: &[String]) -> Result<()> {
-    let (config, dir) = (read_config(project)?, package_dir(project).join("wasm"));
+    let config = read_config(project)?;
+    let dir = package_dir(project).join("wasm");
     let mut variants = config.variants.iter().filter(|(name, _)| modules.is_empty() || modules.contains(name));
     variants.try_for_each(|(name, variant)| check(project, name, variant, &dir.join(format!("{name}.wasm"))))
 }

@@ -176,7 +176,9 @@ fn copy(from: &Path, to: &Path, previous: Option<&Path>) -> Result<()> {
     let is_profile_dir = from.join(PROFILE_DIRS[0]).exists();
     for entry in fs::read_dir(from)? {
         let entry = entry?;
-        let (name, source, target) = (entry.file_name(), entry.path(), to.join(entry.file_name()));
+        let name = entry.file_name();
+        let source = entry.path();
+        let target = to.join(entry.file_name());
         let name = name.to_string_lossy();
         let is_excluded = EXCLUDED.contains(&&*name) || from.ends_with("target") && EXCLUDED_AT_TOP.contains(&&*name);
         if is_excluded || is_profile_dir && !PROFILE_DIRS.contains(&&*name) {
@@ -217,7 +219,8 @@ mod tests {
     #[test]
     fn only_unchanged_sources_count_as_fresh() {
         let dir = std::env::temp_dir().join(format!("xtask-cache-{}", std::process::id()));
-        let (cached, clone) = (dir.join("cached"), dir.join("clone"));
+        let cached = dir.join("cached");
+        let clone = dir.join("clone");
         let write = |path: PathBuf, text: &str| {
             fs::create_dir_all(path.parent().expect("parent directory")).expect("create directory");
             fs::write(path, text).expect("write file");

@@ -63,7 +63,9 @@ fn reexports(text: &str) -> Vec<(String, String)> {
 
 fn parse<'f>(path: &'f str, text: &str) -> Vec<Declaration<'f>> {
     let mut found: Vec<Declaration<'f>> = Vec::new();
-    let (mut owner, mut in_enum, mut in_signature) = (String::new(), false, false);
+    let mut owner = String::new();
+    let mut in_enum = false;
+    let mut in_signature = false;
     let mut is_hidden = false;
     for (_, code) in code_lines(text) {
         let item = code.trim_start();
@@ -75,7 +77,8 @@ fn parse<'f>(path: &'f str, text: &str) -> Vec<Declaration<'f>> {
             owner = type_names(item).next().unwrap_or_default();
             in_enum = code.starts_with("pub enum ");
         } else if code.starts_with('}') {
-            (owner, in_enum) = (String::new(), false);
+            owner = String::new();
+            in_enum = false;
         }
         let is_public = item.starts_with("pub ") && !item.starts_with("pub use ") && !item.starts_with("pub mod ");
         if is_public || in_enum || in_signature {
@@ -87,7 +90,8 @@ fn parse<'f>(path: &'f str, text: &str) -> Vec<Declaration<'f>> {
             in_signature = (in_signature || item.contains("fn ")) && !item.contains('{');
         }
         if starts_type && code.trim_end().ends_with([';', '}']) {
-            (owner, in_enum) = (String::new(), false);
+            owner = String::new();
+            in_enum = false;
         }
     }
     found

@@ -46,7 +46,8 @@ pub(crate) fn keep_links(page: &str, text: &str, keep: impl Fn(&str) -> bool) ->
 
 /// Returns the anchors that GitHub derives from the headings of a page, and those of its `<a id="...">` elements.
 fn anchors(text: &str) -> BTreeSet<String> {
-    let (mut anchors, mut heading) = (BTreeSet::new(), String::new());
+    let mut anchors = BTreeSet::new();
+    let mut heading = String::new();
     for event in Parser::new_ext(text, Options::ENABLE_TABLES) {
         match event {
             Event::Start(Tag::Heading { .. }) => heading.clear(),

@@ -30,6 +30,7 @@ mod test;
 mod tidy;
 mod toolchain;
 mod tools;
+mod tuples;
 mod wasm;
 mod wasm_std;
 

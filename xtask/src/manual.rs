@@ -57,7 +57,8 @@ fn copy_pages(project: &Project, dir: &Path, is_selected: fn(&str) -> bool) -> R
     let paths: Vec<String> = paths.map(|path| path.replace(MAIN_SEPARATOR, "/")).filter(|it| is_selected(it)).collect();
     let is_copied = |target: &str| paths.iter().any(|path| path == target);
     for path in &paths {
-        let (source, copy) = (project.root.join(path), dir.join(path));
+        let source = project.root.join(path);
+        let copy = dir.join(path);
         make_dir(copy.parent().unwrap_or(dir))?;
         if has_extension(path, "md") {
             fs::write(copy, links::keep_links(path, &fs::read_to_string(source)?, is_copied))?;

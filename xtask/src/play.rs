@@ -104,7 +104,8 @@ pub(crate) fn build_page(project: &Project, quality: Quality) -> Result<()> {
 
 /// Bundles the playground with the npm package that is already built, and adds it to that package as the console.
 pub(crate) fn bundle(project: &Project) -> Result<()> {
-    let (www, package) = (www(project), build_web::package_dir(project));
+    let www = www(project);
+    let package = build_web::package_dir(project);
     let console = package.join("up/console");
     // The output must not count as an input.
     remove_dir(&console)?;
@@ -146,7 +147,8 @@ fn copy_console(www: &Path, console: &Path) -> Result<()> {
 
 /// Adds the simulator's module, which is already built, to the playground.
 pub(crate) fn add_lab(project: &Project, quality: Quality) -> Result<()> {
-    let (built, served) = (sim::wasm_module(project, quality), www(project).join("lab.wasm"));
+    let built = sim::wasm_module(project, quality);
+    let served = www(project).join("lab.wasm");
     // Keep an identical file, because a new modification time makes cargo recompile the server that embeds it.
     if fs::read(&built).ok() != fs::read(&served).ok() {
         let new = project.web_target().join("lab.wasm.new");

@@ -106,7 +106,8 @@ impl Project {
 
     /// Like [`Self::run`], but kills the command and fails if it is still running after `timeout`.
     pub(crate) fn run_with_timeout(&self, command: &mut Command, timeout: Duration) -> Result<()> {
-        let (mut child, start) = (self.spawn(command)?, Instant::now());
+        let mut child = self.spawn(command)?;
+        let start = Instant::now();
         while start.elapsed() < timeout {
             if let Some(status) = child.try_wait()? {
                 return check_status(command, status);
@@ -237,7 +238,8 @@ pub(crate) fn sources(root: &Path) -> Result<Vec<PathBuf>> {
     let is_generated = |path: &Path| {
         [".git", "target", "node_modules"].iter().any(|name| path.ends_with(name)) || path == root.join("data")
     };
-    let (mut dirs, mut found) = (vec![root.to_path_buf()], Vec::new());
+    let mut dirs = vec![root.to_path_buf()];
+    let mut found = Vec::new();
     while let Some(dir) = dirs.pop() {
         for entry in fs::read_dir(&dir).with_context(|| format!("cannot read {}", dir.display()))? {
             let (path, kind) = entry.and_then(|entry| Ok((entry.path(), entry.file_type()?)))?;

@@ -16,7 +16,8 @@ const UNITS: [&str; 7] = ["%", "kB", "KiB", "MB", "MiB", "GB", "GiB"];
 /// later ones.
 pub(crate) fn check(files: &[(String, String)]) -> Option<(&'static str, Violation)> {
     let blocks_of = |name| blocks(files.iter().find(|(path, _)| path == name).map_or("", |(_, text)| text));
-    let (original, translation) = (blocks_of(ORIGINAL), blocks_of(TRANSLATION));
+    let original = blocks_of(ORIGINAL);
+    let translation = blocks_of(TRANSLATION);
     let facts = |blocks: &[Block], index: usize| blocks.get(index).map(|block| block.facts.clone()).unwrap_or_default();
     let line = |blocks: &[Block], index: usize| blocks.get(index).map_or(0, |block| block.line);
     let index = (0..original.len().max(translation.len())).find(|&i| facts(&original, i) != facts(&translation, i))?;
@@ -37,7 +38,9 @@ struct Block {
 
 /// Returns the blocks of `markdown` that have code or figures.
 fn blocks(markdown: &str) -> Vec<Block> {
-    let (mut blocks, mut text, mut code_spans) = (Vec::new(), String::new(), Vec::new());
+    let mut blocks = Vec::new();
+    let mut text = String::new();
+    let mut code_spans = Vec::new();
     for (event, span) in Parser::new_ext(markdown, Options::ENABLE_TABLES).into_offset_iter() {
         match event {
             Event::Text(part) => text += &part,

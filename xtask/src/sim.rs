@@ -135,7 +135,8 @@ pub(crate) fn compare_hashes(project: &Project, quality: Quality) -> Result<()> 
         const { hash_of } = new WebAssembly.Instance(m, {}).exports; \
         for (let s = 0n; s < BigInt(process.argv[2]); s++) \
         console.log(s + ' ' + BigInt.asUintN(64, hash_of(s, BigInt(process.argv[3]))).toString(16).padStart(16, '0'));";
-    let (count, seconds) = (seeds.to_string(), (minutes * 60).to_string());
+    let count = seeds.to_string();
+    let seconds = (minutes * 60).to_string();
     let args = ["-e", script, &module.to_string_lossy(), &count, &seconds];
     let wasm_output = Project::output(project.command("node").args(args))?;
     let native = build_checked(project, "skylark-sim")?;

@@ -88,7 +88,8 @@ fn split_words(text: &str) -> Vec<Word<'_>> {
     for (i, line) in text.lines().enumerate() {
         let line = line.trim_start().trim_start_matches(['/', '!']);
         continues_phrase &= !line.is_empty();
-        let (bytes, mut at) = (line.as_bytes(), 0);
+        let bytes = line.as_bytes();
+        let mut at = 0;
         while at < bytes.len() {
             let start = at;
             at += 1;

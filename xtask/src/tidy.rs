@@ -1,12 +1,12 @@
 //! `cargo xtask tidy`: checks the project conventions that can be checked automatically.
 //!
 //! Each rule is a function from a file's path and text to a list of violations, so it can be unit tested. Larger checks
-//! have their own modules: `client_exports`, `floors`, `guarantees`, `import_cycles`, `links`, `lint`, `readme` and
-//! `terminology`. Tidy reads all files that git tracks or would add. CONTRIBUTING.md and ARCHITECTURE.md explain the
+//! have their own modules: `client_exports`, `floors`, `guarantees`, `import_cycles`, `links`, `lint`, `readme`,
+//! `terminology` and `tuples`. Tidy reads all files that git tracks or would add. CONTRIBUTING.md and ARCHITECTURE.md explain the
 //! rules. Formatting and lints are left to rustfmt, Clippy and Biome.
 
 use crate::project::{Project, stdout_of};
-use crate::{client_exports, floors, guarantees, import_cycles, links, lint, readme, terminology};
+use crate::{client_exports, floors, guarantees, import_cycles, links, lint, readme, terminology, tuples};
 use anyhow::{Context, Result, bail};
 use std::fs;
 
@@ -31,8 +31,18 @@ pub(crate) struct Violation {
 
 type Rule = fn(path: &str, text: &str) -> Vec<Violation>;
 
-const RULES: &[Rule] =
-    &[header, length, unsafe_code, crate_deps, unfinished, whitespace, host_paths, clone_paths, terminology::check];
+const RULES: &[Rule] = &[
+    header,
+    length,
+    unsafe_code,
+    crate_deps,
+    unfinished,
+    whitespace,
+    host_paths,
+    clone_paths,
+    terminology::check,
+    tuples::check,
+];
 
 pub(crate) fn run(project: &Project, _args: &TidyArgs) -> Result<()> {
     check(project)?;
@@ -196,7 +206,9 @@ fn line_violations(text: &str, is_match: impl Fn(&str) -> bool, message: &str) -
 pub(crate) fn code_lines(text: &str) -> impl Iterator<Item = (usize, String)> {
     text.lines().enumerate().map(|(i, line)| {
         let mut code = String::new();
-        let (mut in_string, mut escaped, mut previous) = (false, false, '\0');
+        let mut in_string = false;
+        let mut escaped = false;
+        let mut previous = '\0';
         for c in line.chars() {
             if in_string {
                 in_string = escaped || c != '"';

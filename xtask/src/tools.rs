@@ -273,7 +273,8 @@ fn install(project: &Project, download: &Download) -> Result<()> {
     if cfg!(windows) {
         bail!("{program} is missing or too old; install its current release");
     }
-    let (dir, bin) = (cache_dir()?.join(format!("{program}-{version}")), cache_dir()?.join("bin"));
+    let dir = cache_dir()?.join(format!("{program}-{version}"));
+    let bin = cache_dir()?.join("bin");
     project.step(&format!("install {program} {version} in {}", dir.display()), || {
         let from_conda = |package: &str| {
             let mut micromamba = project.command("micromamba");

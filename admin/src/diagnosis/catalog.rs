@@ -27,7 +27,8 @@ pub async fn collect(
     namesrvs: &[Namesrv],
     sets: &[ReplicaSet],
 ) -> (OrdMap<String, CatalogSurvey>, Vec<Problem>) {
-    let (mut surveys, mut notes) = (OrdMap::new(), Vec::new());
+    let mut surveys = OrdMap::new();
+    let mut notes = Vec::new();
     for (cluster, servers) in servers_by_cluster(namesrvs, sets) {
         let read = async |server: &Server| CatalogCopy {
             server: server.clone(),
@@ -169,7 +170,8 @@ fn join_remedy(view: &CatalogView, copy: &CatalogCopy) -> String {
 
 /// Returns the commands that make an item the same on all brokers.
 pub fn override_remedy(view: &CatalogView, row: &Row) -> String {
-    let (kind, name) = (row.kind.name(), shell_word(&row.name));
+    let kind = row.kind.name();
+    let name = shell_word(&row.name);
     if row.kind == Kind::Topic {
         return format!(
             "unless this is deliberate, update the topic on all brokers; to compare them, run: skylark topic describe {name}"

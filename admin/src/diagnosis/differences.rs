@@ -51,7 +51,8 @@ pub fn check(cluster: &str, comparison: &Comparison, survey: &Survey, problems: 
     let missing = survey.missing_catalogs.iter().find(|note| note.subject == cluster);
     let remedy = |first: &Difference| match (first.partial_guarantee(), survey.catalogs.get(cluster), missing) {
         (Some(value), ..) => {
-            let (topic, value) = (shell_word(&first.name), shell_word(value));
+            let topic = shell_word(&first.name);
+            let value = shell_word(value);
             format!(
                 "to use {value} on all brokers, run: skylark topic update {topic} --attribute {}={value}",
                 first.property

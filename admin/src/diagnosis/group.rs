@@ -177,7 +177,8 @@ impl GroupDiagnosis {
 
     /// Returns the kind, the fault and the remedy of each warning about one of the group's topics.
     pub fn topic_warnings(&self) -> Vec<(&'static str, &TopicActivity, String, String)> {
-        let (it @ GroupActivity { group, .. }, mut all) = (&self.activity, Vec::new());
+        let it @ GroupActivity { group, .. } = &self.activity;
+        let mut all = Vec::new();
         for row @ TopicActivity { topic, attempts, unmatched, .. } in &it.topics {
             if row.is_missing && !self.is_partial {
                 let fault = format!("subscribes to topic {topic}, which does not exist");
@@ -238,7 +239,8 @@ impl GroupDiagnosis {
                 let errors: Vec<_> = it.errors.iter().map(Self::describe_error).collect();
                 let retrying =
                     it.retrying.map_or_else(|| "an unknown number of messages".into(), |n| pluralize(n, "message"));
-                let ((failures, deliveries), errors) = (self.recent(), errors.join("; "));
+                let (failures, deliveries) = self.recent();
+                let errors = errors.join("; ");
                 let source = self.failing_topic().map(|it| format!(" from {}", it.topic)).unwrap_or_default();
                 (
                     format!(

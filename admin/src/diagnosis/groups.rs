@@ -24,7 +24,8 @@ pub(super) struct GroupSurvey {
 pub(super) async fn collect(cmd: &Invocation, namesrvs: &[Namesrv], sets: &[ReplicaSet]) -> GroupSurvey {
     let master = |set: &ReplicaSet| Some(Broker { name: set.name.clone(), address: set.master()?.0.address.clone() });
     let cluster = Cluster::with_brokers(cmd.clone(), sets.iter().filter_map(master).collect());
-    let (groups, mut dead_letters) = (cluster.diagnose_all_groups().await, OrdMap::new());
+    let groups = cluster.diagnose_all_groups().await;
+    let mut dead_letters = OrdMap::new();
     let topics: Vec<_> = all_topics(namesrvs).into_iter().cloned().collect();
     for queue in cluster.dead_letter_queues_in(&topics).await {
         *dead_letters.entry(queue.group.clone()).or_default() += queue.select(false).count();

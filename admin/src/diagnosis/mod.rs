@@ -39,13 +39,15 @@ pub struct Diagnosis {
 }
 
 pub fn diagnose(survey: &Survey) -> Diagnosis {
-    let (mut problems, mut raft_groups) = (Vec::new(), Vec::new());
+    let mut problems = Vec::new();
+    let mut raft_groups = Vec::new();
     check_namesrvs(&survey.namesrvs, &mut problems);
     if survey.namesrvs.iter().any(|namesrv| namesrv.brokers.is_ok()) {
         check_clusters(survey, &mut problems);
     }
     for set in &survey.sets {
-        let (mut down_members, first) = (0, problems.len());
+        let mut down_members = 0;
+        let first = problems.len();
         if let Some(group) = RaftGroup::from_set(set) {
             group.check(set, &mut problems);
             down_members = group.members.iter().filter(|member| member.is_down()).count();

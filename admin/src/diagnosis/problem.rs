@@ -32,7 +32,8 @@ pub struct Problem {
 
 impl Problem {
     pub(super) fn degraded(kind: &'static str, subject: &str, message: String, remedy: impl Into<String>) -> Self {
-        let (subject, remedy) = (subject.to_owned(), remedy.into());
+        let subject = subject.to_owned();
+        let remedy = remedy.into();
         Self { health: Health::Degraded, is_warning: false, kind, subject, message, remedy, facts: Map::new() }
     }
 

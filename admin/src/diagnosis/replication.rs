@@ -98,7 +98,8 @@ impl RaftGroup {
         };
         let available = members.iter().filter(is_available).count() as u64;
         let voters = || members.iter().zip(&may_vote).filter_map(|(member, may_vote)| may_vote.then_some(member));
-        let (up, all) = (voters().filter(|member| !member.is_down()).count(), voters().count());
+        let up = voters().filter(|member| !member.is_down()).count();
+        let all = voters().count();
         // An unreachable member may be a learner. In a tie, a leader that knows of every failure is therefore trusted.
         let is_leader_informed = leader.is_some() && voters().all(|member| member.state != "missing");
         Some(Self {

@@ -18,7 +18,8 @@ use crate::settings_file::apache_keys::STORE_PLUGIN;
 const HISTORY_WARNING_PERCENT: u64 = 70;
 
 pub(super) fn check_namesrvs(namesrvs: &[Namesrv], problems: &mut Vec<Problem>) {
-    let (brokers, topics) = (all_brokers(namesrvs), all_topics(namesrvs));
+    let brokers = all_brokers(namesrvs);
+    let topics = all_topics(namesrvs);
     let are_all_down = namesrvs.iter().all(|namesrv| matches!(namesrv.brokers, Err(ProbeFailure::Unreachable(_))));
     for Namesrv { address, brokers: own_brokers, topics: own_topics, settings, .. } in namesrvs {
         let server = format!("NameServer {address}");
@@ -133,7 +134,8 @@ pub fn is_disk_nearly_full(details: &Details) -> bool {
 }
 
 pub(super) fn check_broker(set: &ReplicaSet, broker: &SurveyedBroker, problems: &mut Vec<Problem>) {
-    let (name, address) = (&set.name, &broker.address);
+    let name = &set.name;
+    let address = &broker.address;
     let server = format!("broker {name} at {address}");
     let mut report = |kind, fault: &str, remedy: &str| {
         problems.push(Problem::degraded(kind, address, format!("{server} {fault}"), remedy));
@@ -239,7 +241,8 @@ fn history_warnings(server: &str, address: &str, details: &Details) -> Vec<Probl
     if let Some((bytes, limit)) = space.filter(|(bytes, limit)| *bytes > limit / 100 * HISTORY_WARNING_PERCENT) {
         let drops = details.setting::<String>("whenLogFull").is_some_and(|value| value == "dropOldest");
         let effect = if drops { "deletes the oldest history at" } else { "refuses sends before" };
-        let (bytes, limit) = (format_size(bytes), format_size(limit));
+        let bytes = format_size(bytes);
+        let limit = format_size(limit);
         let message = format!("{server} stores {bytes} of history, and {effect} about {limit}");
         warnings.push((
             "history-filling",

@@ -156,7 +156,8 @@ async fn ask_namesrv(cmd: &Invocation, address: &str) -> Namesrv {
     let topics = topics.and_then(|response| TopicList::decode(&response.body).map_err(ProbeFailure::malformed));
     let registrations = |info: ClusterInfo| {
         let sets = info.brokers.into_iter().flat_map(|set| {
-            let (cluster, name) = (set.cluster, set.name);
+            let cluster = set.cluster;
+            let name = set.name;
             let registration =
                 move |(id, address)| Registration { cluster: cluster.clone(), name: name.clone(), id, address };
             set.addresses.into_iter().map(registration)
@@ -240,7 +241,8 @@ async fn is_read_only(cmd: &Invocation, namesrvs: &[Namesrv], name: &str) -> boo
 
 /// Returns whether all NameServers that responded list the same brokers and topics.
 pub fn do_namesrvs_agree(namesrvs: &[Namesrv]) -> bool {
-    let (brokers, topics) = (all_brokers(namesrvs).len(), all_topics(namesrvs).len());
+    let brokers = all_brokers(namesrvs).len();
+    let topics = all_topics(namesrvs).len();
     namesrvs.iter().all(|namesrv| {
         namesrv.brokers.iter().all(|own| own.len() == brokers) && namesrv.topics.iter().all(|own| own.len() == topics)
     })
@@ -258,8 +260,8 @@ impl Survey {
     /// Returns the known broker names under which nothing is registered.
     pub fn missing_brokers(&self) -> OrdSet<&str> {
         let members = self.catalogs.values().flat_map(|catalog| catalog.view.members());
-        let (names, mut missing) =
-            (self.expected.iter().map(|broker| broker.name.trim()).chain(members), OrdSet::new());
+        let names = self.expected.iter().map(|broker| broker.name.trim()).chain(members);
+        let mut missing = OrdSet::new();
         missing.extend(names.filter(|name| self.sets.iter().all(|set| set.name != *name)));
         missing
     }

@@ -170,7 +170,9 @@ fn a_bridge_that_does_not_copy_and_a_full_log_are_reported() {
 
     let mut offline = with(0, "", &[Offline, Offline]);
     let backlog = &mut offline.details.as_mut().expect("responding").bridges[0].topics[0];
-    (backlog.source, backlog.lag, backlog.error) = ("orders".into(), Some(3), Some("refused".into()));
+    backlog.source = "orders".into();
+    backlog.lag = Some(3);
+    backlog.error = Some("refused".into());
     let mut found = Vec::new();
     super::bridges::check(&survey(vec![offline]), &mut found);
     assert!(found[0].message.ends_with("(topic orders): refused"));

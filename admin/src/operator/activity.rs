@@ -37,8 +37,8 @@ impl Cluster {
     }
 
     async fn read_activity(&self, group: Option<&str>) -> Reports<'_> {
-        let (request, absent) =
-            (Request::Group(Group::Activity { group }), [Code::REQUEST_CODE_NOT_SUPPORTED, Code::NO_PERMISSION]);
+        let request = Request::Group(Group::Activity { group });
+        let absent = [Code::REQUEST_CODE_NOT_SUPPORTED, Code::NO_PERMISSION];
         let read = async |broker: &Broker| {
             let response = self.find(broker, &request, &absent).await?;
             Ok(response.map(|response| ActivityTable::decode(&response.body)).transpose()?)

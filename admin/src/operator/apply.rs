@@ -51,7 +51,8 @@ impl Cluster {
         let mut change = TopicChange { attributes: attributes.clone(), ..TopicChange::default() };
         let mut plan = self.plan_topic_change(name, &change, retains_dead_letters(name, attributes)).await;
         if plan.iter().all(|update| update.before.is_none()) {
-            (change.read_queues, change.write_queues) = (*queues, *queues);
+            change.read_queues = *queues;
+            change.write_queues = *queues;
             plan = self.plan_topic_change(name, &change, true).await;
         } else if let Some(queues) = queues.filter(|queues| plan.iter().any(|it| it.after.write_queues != *queues)) {
             self.cmd.note(format!(
@@ -100,7 +101,8 @@ impl Cluster {
         random_password: &str,
         changes: &mut Vec<String>,
     ) -> Result<()> {
-        let (name, password) = (&*user.name, user.password.as_deref().unwrap_or(random_password));
+        let name = &*user.name;
+        let password = user.password.as_deref().unwrap_or(random_password);
         let variants = self.users(Some(name)).await;
         self.check_failures()?;
         if variants.is_empty() {
@@ -167,7 +169,8 @@ impl Cluster {
 
     /// Returns whether any broker refuses a signature with `password`. Servers never reveal a password.
     async fn is_password_refused(&self, name: &str, password: &str) -> Result<bool> {
-        let (request, credentials) = (Request::Auth(Auth::GetUser { name }), Credentials::new(name, password));
+        let request = Request::Auth(Auth::GetUser { name });
+        let credentials = Credentials::new(name, password);
         for broker in &self.brokers {
             let response =
                 send_request(&Isolated(&*self.cmd.transport), &broker.address, &request, Some(&credentials)).await?;

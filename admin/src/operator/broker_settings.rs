@@ -17,7 +17,8 @@ pub struct BrokerSetting {
 impl Cluster {
     /// Returns the settings that are in force on each broker.
     pub async fn broker_settings(&self) -> Vec<BrokerSetting> {
-        let (request, mut settings) = (Request::Admin(Admin::Config), Vec::new());
+        let request = Request::Admin(Admin::Config);
+        let mut settings = Vec::new();
         for (broker, response) in self.on_each(async |broker| self.request(broker, &request).await).await {
             let sources = response.field.as_deref().map(properties);
             for (key, value) in properties(&response.text()) {

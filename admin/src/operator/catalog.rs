@@ -36,7 +36,8 @@ impl CatalogCopy {
             }
             Err(error) => return Some(error.to_string()),
         };
-        let (own, latest) = (&status.stamp, &current.stamp);
+        let own = &status.stamp;
+        let latest = &current.stamp;
         status.error.clone().or_else(|| match () {
             () if own.head.id != latest.head.id && own.head.id.is_empty() => Some("it has no copy".into()),
             () if own.head.id != latest.head.id => Some(format!("its copy has the cluster ID {}", own.head.id)),
@@ -112,7 +113,8 @@ impl Cluster {
 
     /// Makes a broker with its own topics, users or catalog follow the cluster's catalog.
     pub async fn join_catalog(&self, view: &CatalogView, broker: &str) -> Result<()> {
-        let (address, stamp) = (self.master_address(broker)?, &view.status.stamp);
+        let address = self.master_address(broker)?;
+        let stamp = &view.status.stamp;
         let request = Request::Catalog(CatalogRequest::Assign { brokers: "", join: Some(&stamp.head.id) });
         let replicas = self.registered.iter().filter(|it| it.name == broker).flat_map(|it| &it.addresses);
         for (_, address) in replicas {

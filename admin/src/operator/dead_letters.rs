@@ -438,7 +438,8 @@ impl Cluster {
 fn subtract(whole: &Range<i64>, ranges: impl Iterator<Item = (i64, i64)>) -> Vec<Range<i64>> {
     let mut ranges: Vec<_> = ranges.filter(|(first, end)| first < end).chain([(whole.end, whole.end)]).collect();
     sort(&mut ranges);
-    let (mut next, mut gaps) = (whole.start, Vec::new());
+    let mut next = whole.start;
+    let mut gaps = Vec::new();
     for (first, end) in ranges {
         gaps.extend(Some(next..first.min(whole.end)).filter(|gap| !gap.is_empty()));
         next = next.max(end);

@@ -82,7 +82,8 @@ impl Difference {
 
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (noun, name) = (self.kind.name(), &self.name);
+        let noun = self.kind.name();
+        let name = &self.name;
         if let Some(servers) = self.missing_on() {
             return write!(f, "{noun} {name} is missing on {}", servers.join(", "));
         }

@@ -133,7 +133,8 @@ fn version_name(ordinal: i64) -> String {
     let since_v4 @ 0..400 = ordinal.saturating_sub(212) else {
         return if (1..212).contains(&ordinal) { "3.x" } else { "unknown" }.into();
     };
-    let (number, suffix) = (since_v4 / 2, if since_v4 % 2 == 0 { "-SNAPSHOT" } else { "" });
+    let number = since_v4 / 2;
+    let suffix = if since_v4 % 2 == 0 { "-SNAPSHOT" } else { "" };
     format!("{}.{}.{}{suffix}", 4 + number / 100, number / 10 % 10, number % 10)
 }
 
@@ -146,7 +147,8 @@ impl Cluster {
                 groups.entry(config.name.clone()).or_default().insert(broker.name.clone(), config);
             }
         }
-        let (count, mut states) = (groups.len(), Vec::new());
+        let count = groups.len();
+        let mut states = Vec::new();
         let mut reads = groups.into_iter().map(|(name, configs)| self.group_state(name, configs));
         while states.len() < count {
             states.extend(join_all(reads.by_ref().take(CONCURRENT_GROUPS)).await);
@@ -264,7 +266,8 @@ impl Cluster {
         }
         let lags = self.queue_lags(broker, &group.name, Some(topic)).await?;
         let is_lite = group.lite_parent() == Some(topic);
-        let (mut resets, mut lag_after) = (Vec::new(), 0);
+        let mut resets = Vec::new();
+        let mut lag_after = 0;
         let reset = |queue, from, to| QueueReset { topic: topic.into(), broker: broker.name.clone(), queue, from, to };
         for (queue, stats) in self.topic_queues(broker, topic).await? {
             let Some(current) = lags.iter().find(|lag| is_lite || lag.queue == queue) else { continue };
@@ -330,7 +333,8 @@ impl Cluster {
                     }
                     let is_exact = is_exact && group.lite_parent() != Some(topic);
                     let (queue_id, offset) = if is_exact { (Some(*queue), Some(*to)) } else { (Some(-1), Some(-1)) };
-                    let (group, timestamp) = (&*group.name, plan.timestamp);
+                    let group = &*group.name;
+                    let timestamp = plan.timestamp;
                     let reset = Admin::ResetOffset { group, topic, queue_id, offset, timestamp, force: true };
                     if let Some(response) = self.cmd.send_change(&broker.address, &Request::Admin(reset)).await? {
                         offsets.extend(queue_offsets(&response.body)?.into_iter().map(|(at, to)| (at.queue_id, to)));
@@ -354,10 +358,8 @@ impl Cluster {
             has_reported && status.topics.iter().any(|topic| topic.state != BridgeState::Stopped)
         };
         let reports = self.on_each(async |broker| {
-            let (request, absent) = (
-                Request::Admin(Admin::History { since: None }),
-                [Code::REQUEST_CODE_NOT_SUPPORTED, Code::NO_PERMISSION],
-            );
+            let request = Request::Admin(Admin::History { since: None });
+            let absent = [Code::REQUEST_CODE_NOT_SUPPORTED, Code::NO_PERMISSION];
             let Some(history) = self.find(broker, &request, &absent).await? else { return Ok(false) };
             Ok(BridgeStatus::decode_history(&history.body)?.iter().any(is_running))
         });

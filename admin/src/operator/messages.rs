@@ -42,7 +42,8 @@ impl Cluster {
     pub async fn query(&self, topic: &str, key: &str, unique: bool) -> Vec<(&Broker, Vec<u8>)> {
         let query =
             QueryMessage { topic, key, max: MAX_MATCHES, start: Unix(0), end: Unix(i64::MAX), unique, by_tag: false };
-        let (request, absent) = (Request::QueryMessage(query), [Code::QUERY_NOT_FOUND, Code::TOPIC_NOT_EXIST]);
+        let request = Request::QueryMessage(query);
+        let absent = [Code::QUERY_NOT_FOUND, Code::TOPIC_NOT_EXIST];
         self.on_each(async |broker| {
             Ok(self.find(broker, &request, &absent).await?.map(|at| at.body).unwrap_or_default())
         })

@@ -114,7 +114,9 @@ impl Cluster {
         registered.retain(|broker| cmd.get("clusterName").is_none_or(|cluster| broker.cluster == cluster));
         let all = registered.clone();
         let is_named = |broker: &BrokerData, name: &String| broker.name == *name || broker.master() == Some(name);
-        let (mut brokers, mut lite_home, mut hosts) = (Vec::new(), None, Vec::new());
+        let mut brokers = Vec::new();
+        let mut lite_home = None;
+        let mut hosts = Vec::new();
         for name in selected.iter().filter(|name| !registered.iter().any(|broker| is_named(broker, name))) {
             if !name.contains(':') {
                 let known: Vec<&str> = registered.iter().map(|broker| &*broker.name).collect();
@@ -248,7 +250,8 @@ impl Cluster {
 
     /// Returns the known brokers that the selection would include if they were registered.
     pub async fn absent_brokers(&self) -> Vec<String> {
-        let (mut names, cluster) = (self.hosts.clone(), self.cmd.get("clusterName"));
+        let mut names = self.hosts.clone();
+        let cluster = self.cmd.get("clusterName");
         // A route does not name the cluster of an absent broker.
         if self.is_whole && (names.is_empty() || cluster.is_some()) {
             names = self.cmd.departed(cluster).await;

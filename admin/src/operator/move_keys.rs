@@ -60,7 +60,9 @@ fn planned_queues(route: &TopicRoute, plan: &[TopicUpdate]) -> String {
     let mut route = route.clone();
     for TopicUpdate { broker, after, .. } in plan {
         route.queues.retain(|queues| queues.broker != broker.name);
-        let (broker, write_queues, perm) = (broker.name.clone(), after.write_queues, after.perm);
+        let broker = broker.name.clone();
+        let write_queues = after.write_queues;
+        let perm = after.perm;
         route.queues.push(QueueData { broker, write_queues, perm, ..QueueData::default() });
     }
     format_key_queues(&key_queues(&route))
@@ -173,7 +175,8 @@ impl Cluster {
         }
         if !task.progress.is_paused {
             // The next poll takes the marks, so that they include the sends that are being flushed or replicated now.
-            (task.progress.is_paused, task.marks) = (true, OrdMap::new());
+            task.progress.is_paused = true;
+            task.marks = OrdMap::new();
             return self.set_keys_moving(topic, PAUSED).await;
         }
         if self.pauses(topic).await?.contains(&false) {

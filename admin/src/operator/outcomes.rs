@@ -85,7 +85,8 @@ impl Cluster {
     /// A user may have access to only some of the groups, so an error leaves just one outcome unknown.
     fn check_access(&self, outcome: &mut Outcome, result: Result<()>) {
         if self.record(&format!("group {}", outcome.group), result).is_none() {
-            (outcome.inspection, outcome.is_final) = (Inspection::default(), true);
+            outcome.inspection = Inspection::default();
+            outcome.is_final = true;
         }
     }
 
@@ -112,7 +113,8 @@ impl Cluster {
     }
 
     async fn find_latest(&self, message: &MessageCopy, delayed: &[MessageCopy], outcome: &mut Outcome) -> Result<()> {
-        let (group, mut copies) = (&outcome.group, Vec::new());
+        let group = &outcome.group;
+        let mut copies = Vec::new();
         let [shared, unique] = pop_retry_topics(
             group,
             message.property(RETRY_TOPIC).filter(|_| message.topic.starts_with('%')).unwrap_or(&message.topic),
@@ -140,7 +142,8 @@ impl Cluster {
         let latest = copies.into_iter().max().cloned();
         outcome.is_final = latest == outcome.latest;
         if !outcome.is_final {
-            (outcome.latest, outcome.inspection) = (latest, MessageState::Failed.into());
+            outcome.latest = latest;
+            outcome.inspection = MessageState::Failed.into();
         }
         Ok(())
     }

@@ -117,7 +117,8 @@ impl Cluster {
             }
         }
         plan.is_known |= !plan.lite_parents.is_empty();
-        let (mut own_topics, mut others) = (Vec::new(), Vec::<(_, OrdMap<_, _>)>::new());
+        let mut own_topics = Vec::new();
+        let mut others = Vec::<(_, OrdMap<_, _>)>::new();
         let mut former_stores = Vec::new();
         for (host, mut configs) in self.on_each(async |host| self.all_topic_configs(host).await).await {
             if host.name != broker
@@ -155,7 +156,8 @@ impl Cluster {
             let values = |kind| rows.iter().filter(move |row| row.kind == kind).filter_map(|row| row.value(broker));
             // An earlier release returns only the broker's own row.
             if rows.len() > 1 {
-                (own_topics, plan.knows_topics) = (values(Kind::Topic).filter_map(Text::to_topic).collect(), true);
+                own_topics = values(Kind::Topic).filter_map(Text::to_topic).collect();
+                plan.knows_topics = true;
             }
             plan.groups = values(Kind::Group).flat_map(|value| GroupConfig::decode(value.0.as_bytes())).collect();
             if !former_stores.is_empty() {
@@ -351,7 +353,8 @@ impl Cluster {
 
     /// Returns the replaced brokers in the routes of `topic`.
     async fn replaced(&self, topic: &str) -> Vec<(String, u64)> {
-        let (request, mut entries) = (route_request(topic), Vec::new());
+        let request = route_request(topic);
+        let mut entries = Vec::new();
         for address in &self.cmd.namesrvs {
             if let Ok(response) = self.cmd.request(address, &request).await {
                 merge_replaced(&mut entries, &Route::decode(&response.body).unwrap_or_default().replaced);

@@ -94,7 +94,8 @@ impl Cluster {
         mode: Option<ConsumerMode>,
         progress: &ResendProgress,
     ) -> Result<()> {
-        let (queue, broker) = (selection.queue, &selection.queue.broker);
+        let queue = selection.queue;
+        let broker = &selection.queue.broker;
         let mut unrecorded = Selection { queue, offsets: Vec::new() };
         // An empty entry checks that progress can be recorded, before anything is resent.
         self.create_resend_log(broker).await?;
@@ -142,7 +143,8 @@ impl Cluster {
         if unrecorded.count() > 0 {
             let recorded = self.append_to_resend_log(&unrecorded).await;
             if recorded.is_err() {
-                let (broker, offsets) = (broker.name.clone(), unrecorded.offsets.into_iter().flatten().collect());
+                let broker = broker.name.clone();
+                let offsets = unrecorded.offsets.into_iter().flatten().collect();
                 progress.unrecorded.borrow_mut().push(Unrecorded { broker, queue: queue.id, offsets });
             }
             result = result.and(recorded);
@@ -156,8 +158,10 @@ impl Cluster {
 
     /// Returns the group name whose retry topic the consumers of `topic` read, and creates that group if necessary.
     async fn prepare_target(&self, queue: &DeadLetterQueue, topic: &str, mode: Option<ConsumerMode>) -> Result<String> {
-        let (broker, group) = (&queue.broker, &*queue.group);
-        let (request, absent) = (Request::Group(Group::Config { group }), [Code::REQUEST_CODE_NOT_SUPPORTED]);
+        let broker = &queue.broker;
+        let group = &*queue.group;
+        let request = Request::Group(Group::Config { group });
+        let absent = [Code::REQUEST_CODE_NOT_SUPPORTED];
         let config = if let Some(response) = self.find(broker, &request, &absent).await? {
             GroupConfig::decode(&response.body)?
         } else {

@@ -42,7 +42,8 @@ impl Cluster {
     }
 
     async fn read_storage(&self, broker: &Broker, config: &TopicConfig) -> Option<TopicStorage> {
-        let (topic, name) = (&*config.name, &broker.name);
+        let topic = &*config.name;
+        let name = &broker.name;
         let response = self.request(broker, &Request::Admin(Admin::TopicStorage { topic })).await;
         let storage = response.and_then(|response| Ok(TopicStorage::decode(&response.body)?));
         let problem = match &storage {

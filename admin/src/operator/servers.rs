@@ -74,7 +74,9 @@ impl Server {
 impl Cluster {
     /// Returns the cluster's registered brokers, including replicas, and then the NameServers that respond.
     pub async fn servers(&self) -> Result<Vec<Server>> {
-        let (registry, mut servers, mut is_shared) = (self.cmd.registry().await?, Vec::new(), false);
+        let registry = self.cmd.registry().await?;
+        let mut servers = Vec::new();
+        let mut is_shared = false;
         for broker in registry.brokers {
             if self.cmd.get("clusterName").is_none_or(|cluster| broker.cluster == cluster) {
                 servers.extend(broker.addresses.iter().map(|(id, address)| Server::broker(&broker.name, *id, address)));
@@ -89,7 +91,8 @@ impl Cluster {
     /// Adds the users of slaves and NameServers to the result of [`Self::users`], and returns the names of those servers.
     /// A server that cannot be read causes a warning.
     pub async fn add_other_users(&self, variants: &mut Vec<(User, Vec<String>)>) -> Result<Vec<String>> {
-        let (mut servers, mut names) = (self.servers().await?, Vec::new());
+        let mut servers = self.servers().await?;
+        let mut names = Vec::new();
         servers.retain(|server| server.role != ServerRole::Master);
         for (server, found) in servers.iter().zip(join_all(servers.iter().map(|it| it.users(&self.cmd))).await) {
             match found.map(|found| found.users) {

@@ -43,7 +43,8 @@ impl Shortening {
             hours @ ..48 => pluralize(hours, "hour"),
             hours => pluralize(hours / 24, "day"),
         };
-        let (about, messages) = (if self.is_estimate { "about " } else { "" }, pluralize(self.messages, "message"));
+        let about = if self.is_estimate { "about " } else { "" };
+        let messages = pluralize(self.messages, "message");
         let cost = match self.messages {
             0 if self.uncounted.is_empty() => ", but excludes no stored message yet".into(),
             0 => String::new(),
@@ -60,7 +61,8 @@ impl Shortening {
         };
         let rank =
             if self.ends_history { " A broker that is full may now delete the topic's consumed messages." } else { "" };
-        let (topic, undo) = (&self.topic, self.undo_command());
+        let topic = &self.topic;
+        let undo = self.undo_command();
         format!(
             "warning: the new retention of topic {topic} is shorter{cost}.{uncounted}{rank} {recovery}. To undo the change, run: {undo}"
         )
@@ -151,7 +153,8 @@ impl Cluster {
         (cutoff, size_limit): (i64, Option<u64>),
         found: &mut Shortening,
     ) -> Result<()> {
-        let (mut total, mut too_old) = (0, 0);
+        let mut total = 0;
+        let mut too_old = 0;
         for (queue_id, stats) in self.topic_queues(broker, &found.topic).await? {
             total += (stats.max - stats.min).max(0) as u64;
             if stats.min < stats.max && storage.oldest_stored_at.is_some_and(|at| at < cutoff) {

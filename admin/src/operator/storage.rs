@@ -94,7 +94,8 @@ impl Cluster {
     /// Returns the entries around the position of `record` in each queue of a topic.
     async fn entries_near(&self, broker: &Broker, topic: &str, record: &Record<'_>) -> Result<Vec<QueueEntry>> {
         let search = async |queue_id: i32, min: i64, mut high: i64| -> Result<Vec<QueueEntry>> {
-            let (queue, mut low) = (QueueRef { topic, queue_id }, min);
+            let queue = QueueRef { topic, queue_id };
+            let mut low = min;
             // The store time usually leads to the right entries, unless many messages share it.
             let mut guess =
                 if high - low > WINDOW { self.offset_at(broker, queue, record.stored_at.0).await? } else { low };
@@ -124,7 +125,8 @@ impl Cluster {
         let body = if response.body.is_empty() { serde_json::Value::Null } else { response.json()? };
         let first = index.max(body["minQueueIndex"].as_i64().unwrap_or(0));
         let entries = body["queueData"].as_array().into_iter().flatten().zip(first..).filter_map(|(entry, offset)| {
-            let (position, tags_code) = (entry["physicOffset"].as_i64()?, entry["tagsCode"].as_i64()?);
+            let position = entry["physicOffset"].as_i64()?;
+            let tags_code = entry["tagsCode"].as_i64()?;
             let size = entry["physicSize"].as_i64().filter(|size| *size > 0)?;
             Some(QueueEntry { topic: topic.into(), queue_id, offset, position, size, tags_code })
         });

@@ -158,7 +158,8 @@ impl Cluster {
                     self.note_once(format!(
                         "note: topic {topic} keeps {count} read queues on {name}, for the history of a drained broker"
                     ));
-                    (after.read_queues, removed.start) = (count, count);
+                    after.read_queues = count;
+                    removed.start = count;
                 }
                 unreadable_messages = self.count_unreadable(broker, topic, &queues, removed).await;
             }
@@ -368,7 +369,9 @@ impl Cluster {
         ));
         let route = TopicRoute::decode(&response.ok()?.body).ok()?;
         let queues = route.queues.into_iter().find(|queues| queues.broker == broker.name)?;
-        let (write_queues, perm, sys_flag) = (queues.write_queues, queues.perm, queues.sys_flag);
+        let write_queues = queues.write_queues;
+        let perm = queues.perm;
+        let sys_flag = queues.sys_flag;
         Some(TopicConfig { write_queues, perm, sys_flag, ..plain_config(topic, queues.read_queues, READ_WRITE) })
     }
 

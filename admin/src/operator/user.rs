@@ -213,7 +213,8 @@ impl Invocation {
             None => fan_out.add_namesrvs(self, user).await,
         }
         fan_out.use_catalog(self, Scope::Permissions(user)).await?;
-        let (mut reached, mut has_changed) = (Vec::new(), false);
+        let mut reached = Vec::new();
+        let mut has_changed = false;
         for Target { name, address } in std::mem::take(&mut fan_out.targets) {
             match self.change_server_permissions(&fan_out, &address, user, resources, change).await {
                 Ok(changed) => {

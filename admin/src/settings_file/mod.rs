@@ -62,7 +62,9 @@ pub fn parse<T: FileSchema>(text: &str, file: &str) -> ParsedFile {
         return parsed;
     }
     let lines: Vec<&str> = text.lines().collect();
-    let (mut unsupported, mut namesrv_keys, mut broker_keys) = (Vec::new(), Vec::new(), Vec::new());
+    let mut unsupported = Vec::new();
+    let mut namesrv_keys = Vec::new();
+    let mut broker_keys = Vec::new();
     for mut property in properties(text) {
         let location = format!("{file}:{}", property.line);
         property.key = canonical_key::<T>(&property.key).into();

@@ -31,7 +31,8 @@ impl Backoff {
     /// Records a failure, and returns the time of the next attempt, which is at most `max_ms` away.
     pub fn fail(&mut self, now: Instant, max_ms: u64) -> Instant {
         if self.failures == 0 || now.ms_since(self.retry_at) > QUIET_MS + 2 * self.delay_ms {
-            (self.failures, self.first_failure_at) = (0, now);
+            self.failures = 0;
+            self.first_failure_at = now;
         }
         let doubled = (FIRST_DELAY_MS << self.failures.min(8)).min(SHORT_OUTAGE_DELAY_MS);
         self.delay_ms = doubled.max(now.ms_since(self.first_failure_at) / OUTAGE_DIVISOR).min(max_ms);
@@ -52,7 +53,8 @@ impl Backoff {
     }
 
     pub const fn reset(&mut self) {
-        (self.failures, self.retry_at) = (0, Instant(0));
+        self.failures = 0;
+        self.retry_at = Instant(0);
     }
 }
 
@@ -64,11 +66,14 @@ mod tests {
 
     #[test]
     fn a_day_offline_takes_few_attempts_and_a_new_outage_starts_short() {
-        let (mut backoff, mut now, mut attempts) = (Backoff::new(1), Instant(0), 0);
+        let mut backoff = Backoff::new(1);
+        let mut now = Instant(0);
+        let mut attempts = 0;
         while now < Instant(0).plus_ms(86_400_000) {
             let next = backoff.fail(now, 50_000);
             assert!((125..=50_000).contains(&next.ms_since(now)));
-            (now, attempts) = (next, attempts + 1);
+            now = next;
+            attempts += 1;
         }
         assert!((2_000..2_500).contains(&attempts), "{attempts}");
         let later = now.plus_ms(120_000);

@@ -69,7 +69,8 @@ impl Bridge {
         ];
         clusters[0].routes.track(ALL_BROKERS);
         clusters[0].routes.track(TEMPLATE_TOPIC);
-        let (mut topics, mut saved) = (Vec::new(), Saved::new(&config.name, mix(seed, 0)));
+        let mut topics = Vec::new();
+        let mut saved = Saved::new(&config.name, mix(seed, 0));
         for (side, mappings) in SIDES.into_iter().zip([&config.outbound, &config.inbound]) {
             for mapping in mappings {
                 clusters[side as usize].routes.track(&mapping.source.topic);
@@ -289,14 +290,16 @@ impl Bridge {
     /// Lets each lane continue. The lanes take turns at being first, so that none starves when the window is full.
     fn advance_lanes(&mut self) {
         for window in &mut self.cx.windows {
-            (window.usage, window.busy_lanes) = (Usage::default(), 0);
+            window.usage = Usage::default();
+            window.busy_lanes = 0;
         }
         for lane in &self.lanes {
             let window = &mut self.cx.windows[lane.queue.side as usize];
             window.usage = window.usage + lane.usage();
             window.busy_lanes += usize::from(lane.is_busy());
         }
-        let (first, count) = (self.next_lane, self.lanes.len());
+        let first = self.next_lane;
+        let count = self.lanes.len();
         for index in (first..count).chain(0..first) {
             let before = self.lanes[index].usage();
             self.run_lane(index, &mut Lane::advance);
@@ -320,8 +323,10 @@ impl Bridge {
 
     /// Calls a lane with its current budget, and accounts for what the lane then occupies.
     fn run_lane(&mut self, index: usize, run: &mut dyn FnMut(&mut Lane, &mut Context)) {
-        let (lane, cx) = (&mut self.lanes[index], &mut self.cx);
-        let (side, before) = (lane.queue.side, lane.usage());
+        let lane = &mut self.lanes[index];
+        let cx = &mut self.cx;
+        let side = lane.queue.side;
+        let before = lane.usage();
         cx.budget = cx.windows[side as usize].budget(&cx.windows[side.other() as usize], before);
         run(lane, cx);
         let window = &mut cx.windows[side as usize];
@@ -367,9 +372,11 @@ impl Bridge {
     }
 
     fn announce_changes(&mut self) {
-        let (now, is_due) = (self.cx.now.mono, self.announce_at <= self.cx.now.mono);
+        let now = self.cx.now.mono;
+        let is_due = self.announce_at <= self.cx.now.mono;
         for index in 0..self.topics.len() {
-            let ((state, error), announced) = (self.state_of(&self.topics[index]), &self.announced[index]);
+            let (state, error) = self.state_of(&self.topics[index]);
+            let announced = &self.announced[index];
             let is_minor = state.is_up() && announced.0.is_up();
             if error != announced.1.as_ref() || state != announced.0 && (is_due || !is_minor) {
                 self.announced[index] = (state, error.cloned());
@@ -386,7 +393,8 @@ impl Bridge {
             cluster.client.close(self.cx.now);
             cluster.process(self.cx.now, Vec::new());
         }
-        (self.is_closed, self.deadline) = (true, None);
+        self.is_closed = true;
+        self.deadline = None;
         self.cx.events.push_back(BridgeEvent::Closed);
     }
 

@@ -50,7 +50,8 @@ struct CenterMaster {
 impl CenterReports {
     /// Sends the reports that are due.
     pub fn report(&mut self, cx: &mut Context, lanes: &[Lane], report: &EdgeReport) {
-        let (now, keepalive_ms) = (cx.now, cx.config.keepalive_ms);
+        let now = cx.now;
+        let keepalive_ms = cx.config.keepalive_ms;
         let targets = self.choose_masters(cx, lanes, report.state);
         let cluster = cx.cluster_mut(Side::Remote);
         let mut is_listed = false;
@@ -70,7 +71,8 @@ impl CenterReports {
                     let request = Request::Bridge(BridgeRequest::ReportEdge { report: Body(&body) });
                     cluster.send(now, address, &request, Owner::CenterReports)
                 });
-                (master.sent, master.sent_at) = (Some(report), now.mono);
+                master.sent = Some(report);
+                master.sent_at = now.mono;
             }
         }
         // A master that the bridge has stopped using would otherwise list the edge as offline.

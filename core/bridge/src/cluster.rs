@@ -317,7 +317,8 @@ impl Cluster {
     }
 
     pub fn on_linked(&mut self, now: Now, link: LinkId, conn: ConnId, addrs: ConnAddrs) {
-        let (address, link) = (self.dials.remove(&link), LinkId(link.0 / 2));
+        let address = self.dials.remove(&link);
+        let link = LinkId(link.0 / 2);
         self.client.handle_linked(now, link, conn, addrs);
         // If the dial has timed out, the client closes the connection at once.
         if let Some(address) = address {

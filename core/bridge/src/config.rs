@@ -136,7 +136,8 @@ impl BridgeConfig {
             return Err(ConfigError(format!("the bridge's window is {bytes} bytes; use at least {MIN_WINDOW_BYTES}")));
         }
         if !KEEPALIVE_RANGE_MS.contains(&self.keepalive_ms) {
-            let (ms, (min, max)) = (self.keepalive_ms, KEEPALIVE_RANGE_MS.into_inner());
+            let ms = self.keepalive_ms;
+            let (min, max) = KEEPALIVE_RANGE_MS.into_inner();
             return Err(ConfigError(format!("the bridge's keepalive interval is {ms} ms; use {min} to {max}")));
         }
         validate_mappings(&self.outbound)?;
@@ -232,7 +233,8 @@ impl Mapping {
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         let (text, start) = text.split_once('@').unwrap_or((text, "earliest"));
         let (source, destination) = text.split_once(':').unwrap_or((text, text));
-        let (source, destination) = (TopicName::parse(source)?, TopicName::parse(destination)?);
+        let source = TopicName::parse(source)?;
+        let destination = TopicName::parse(destination)?;
         let start = match (start.trim(), parse_duration(start.trim())) {
             ("earliest", _) => Start::Earliest,
             ("latest", _) => Start::Latest,

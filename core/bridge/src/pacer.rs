@@ -87,20 +87,24 @@ impl Pacer {
     pub fn on_refused(&mut self, now: Instant, delay_ms: u64, load: Load) {
         self.accepted.count = self.accepted.count.saturating_sub(load.count);
         self.accepted.bytes = self.accepted.bytes.saturating_sub(load.bytes);
-        (self.next_at, self.is_refused, self.steps) = (now.plus_ms(delay_ms), true, 0);
+        self.next_at = now.plus_ms(delay_ms);
+        self.is_refused = true;
+        self.steps = 0;
         self.max_delay_ms = self.max_delay_ms.max(delay_ms);
     }
 
     pub fn on_send(&mut self, now: Instant, load: Load) {
         if core::mem::take(&mut self.is_refused) {
-            let (from, accepted) = (self.measured_from.replace(self.next_at), core::mem::take(&mut self.accepted));
+            let from = self.measured_from.replace(self.next_at);
+            let accepted = core::mem::take(&mut self.accepted);
             if let Some(from) = from.filter(|_| accepted.count > 0) {
                 let span_us = self.next_at.0.saturating_sub(from.0);
                 self.rate = (accepted, span_us + span_us / 8);
             }
             self.step_at = now.plus_ms(STEP_MS);
         } else if self.step_at <= now {
-            (self.steps, self.step_at) = (self.steps + 1, now.plus_ms(STEP_MS));
+            self.steps += 1;
+            self.step_at = now.plus_ms(STEP_MS);
             self.rate.1 -= self.rate.1 / 100 * self.steps.min(MAX_STEPS);
         }
         self.accepted = Load { count: self.accepted.count + load.count, bytes: self.accepted.bytes + load.bytes };

@@ -49,7 +49,8 @@ impl Position {
     pub fn parse(text: &str) -> Option<Self> {
         let mut parts = text.splitn(4, ':').skip(1);
         let mut number = || u64::try_from(parts.next()?.parse::<i64>().ok()?).ok();
-        let (run, offset) = (number()?, number()?);
+        let run = number()?;
+        let offset = number()?;
         Some(Self { run, offset, fingerprint: u64::from_str_radix(parts.next()?, 16).ok()? })
     }
 }

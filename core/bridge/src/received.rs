@@ -117,7 +117,8 @@ impl Received {
 
     /// Sends the next read of a mapping's load, if one is due.
     pub fn advance(cx: &mut Context, names: &Names) {
-        let (this, local) = (&mut cx.received[names.index], &mut cx.clusters[Side::Local as usize]);
+        let this = &mut cx.received[names.index];
+        let local = &mut cx.clusters[Side::Local as usize];
         if this.is_ready() || this.request.is_some() || cx.now.mono < this.retry_at {
             return;
         }
@@ -154,10 +155,12 @@ impl Received {
                 return self.on_failure(ticket, fault, now.plus_ms(RETRY_MS));
             }
         };
-        (self.request, self.fault) = (None, None);
+        self.request = None;
+        self.fault = None;
         let Some(last) = entries.last() else { return self.finish_lane() };
         let cursor = &mut self.cursor;
-        (cursor.index, cursor.last_used_queue) = (last.index + 1, cursor.queue_id);
+        cursor.index = last.index + 1;
+        cursor.last_used_queue = cursor.queue_id;
         if cursor.reads_choice {
             cursor.destination = Choice::parse(&last.position).and_then(|choice| choice.target).map(|to| to.queue_id);
             return;
@@ -196,7 +199,8 @@ impl Received {
 
     pub fn on_failure(&mut self, ticket: Ticket, fault: Fault, retry_at: Instant) {
         if self.request == Some(ticket) {
-            (self.fault, self.retry_at) = (Some(fault), retry_at);
+            self.fault = Some(fault);
+            self.retry_at = retry_at;
             self.reload();
         }
     }

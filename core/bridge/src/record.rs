@@ -68,7 +68,8 @@ pub fn split_first(records: &[u8]) -> Option<(&[u8], &[u8])> {
 pub fn count(mut records: &[u8]) -> Option<u64> {
     let mut count = 0;
     while !records.is_empty() {
-        (records, count) = (split_first(records)?.1, count + 1);
+        records = split_first(records)?.1;
+        count += 1;
     }
     Some(count)
 }
@@ -183,7 +184,8 @@ impl Copier<'_> {
 
     /// Appends the copy to the body of a batch, in the layout of `record::batch`. The record must have no defect.
     pub fn write_entry(&self, source: &SourceRecord<'_>, born_at: Unix, out: &mut Vec<u8>) {
-        let (start, record) = (out.len(), &source.record);
+        let start = out.len();
+        let record = &source.record;
         out.extend_from_slice(&[0; 12]);
         out.extend_from_slice(&record.flag.to_be_bytes());
         out.extend_from_slice(&(record.body.len() as u32).to_be_bytes());
@@ -198,7 +200,9 @@ impl Copier<'_> {
 
     /// Appends the properties of the copy. `born_at` is the born time of its send, which a batch shares.
     pub fn write_properties(&self, source: &SourceRecord<'_>, born_at: Unix, out: &mut Vec<u8>) {
-        let (mut key, mut born, path) = (None, None, Path::of(&source.record, self.topics.0));
+        let mut key = None;
+        let mut born = None;
+        let path = Path::of(&source.record, self.topics.0);
         for (name, value) in p::iter(source.record.properties) {
             match name {
                 UNIQ_KEY => key = Some(value),

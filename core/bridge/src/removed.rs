@@ -61,7 +61,8 @@ impl Scan {
     }
 
     pub fn advance(&mut self, cx: &mut Context, names: &Names, owner: Owner) {
-        let (now, cluster) = (cx.now, cx.cluster_mut(names.side));
+        let now = cx.now;
+        let cluster = cx.cluster_mut(names.side);
         if self.due_at.is_none_or(|at| now.mono < at) {
             return;
         }
@@ -85,10 +86,12 @@ impl Scan {
                 if !response.is_success() || response.timestamp().ok() != Some(-1) {
                     self.messages = self.messages.saturating_add(count);
                 }
-                (self.step, self.queue_id, self.used_queues) = (RemovalStep::End, next, next);
+                self.step = RemovalStep::End;
+                self.queue_id = next;
+                self.used_queues = next;
             }
             (RemovalStep::Start(end), Some(start)) => {
-                self.step = RemovalStep::FirstStoreTime(end - start.clamp(0, end))
+                self.step = RemovalStep::FirstStoreTime(end - start.clamp(0, end));
             }
             (RemovalStep::End, Some(end @ 1..)) => self.step = RemovalStep::Start(end),
             (RemovalStep::End, Some(_)) => self.queue_id = next,
@@ -104,7 +107,8 @@ impl Scan {
             self.due_at = Some(Instant(0));
             return;
         }
-        let (messages, count) = (self.messages, self.used_queues);
+        let messages = self.messages;
+        let count = self.used_queues;
         let fault = (messages > 0).then(|| {
             let message = format!(
                 "{source} has messages in removed queues ({messages} in total); raise readQueueNums to {count}"

@@ -66,7 +66,8 @@ impl Reports {
                 master.report_at = now.mono.plus_ms(REPEAT_MS);
             }
         }
-        (self.status, self.check_at) = (status, now.mono.plus_ms(CHECK_MS));
+        self.status = status;
+        self.check_at = now.mono.plus_ms(CHECK_MS);
     }
 
     pub fn on_response(&mut self, cx: &mut Context, ticket: Ticket, response: &Response<'_>) {

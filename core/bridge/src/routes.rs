@@ -171,11 +171,13 @@ impl Routes {
     /// Returns a topic whose lookup is due, and marks the lookup as in flight.
     pub fn take_due(&mut self, now: Instant) -> Option<Arc<str>> {
         if self.refresh_at() <= now {
-            (self.refreshed_at, self.is_active) = (now, false);
+            self.refreshed_at = now;
+            self.is_active = false;
             self.lookups.values_mut().for_each(Lookup::invalidate);
         }
         let (topic, lookup) = self.lookups.iter_mut().find(|(_, lookup)| lookup.due_at.is_some_and(|at| at <= now))?;
-        (lookup.due_at, lookup.is_in_flight) = (None, true);
+        lookup.due_at = None;
+        lookup.is_in_flight = true;
         Some(topic.clone())
     }
 
@@ -224,7 +226,9 @@ impl Routes {
     pub fn on_failure(&mut self, now: Instant, topic: &str, fault: Fault, retry_at: Instant) {
         let Some(lookup) = self.lookups.get_mut(topic) else { return };
         let due_at = lookup.backoff.fail(now, self.side.max_retry_ms()).max(retry_at);
-        (lookup.due_at, lookup.is_in_flight, lookup.fault) = (Some(due_at), false, Some(fault));
+        lookup.due_at = Some(due_at);
+        lookup.is_in_flight = false;
+        lookup.fault = Some(fault);
     }
 
     fn store(&mut self, now: Instant, topic: &str, mut route: TopicRoute, replaced: Vec<(String, u64)>) {
@@ -249,10 +253,14 @@ impl Routes {
         // Brokers report the replaced logs, so a route without brokers does not retract them.
         let replaced = if route.brokers.is_empty() { lookup.replaced.clone() } else { replaced };
         if lookup.route.as_ref() != Some(&route) || lookup.replaced != replaced {
-            (self.has_changed, self.changed_at) = (true, now);
+            self.has_changed = true;
+            self.changed_at = now;
         }
-        (lookup.route, lookup.is_in_flight, lookup.fault) = (Some(route), false, None);
-        (lookup.replaced, lookup.count) = (replaced, lookup.count + 1);
+        lookup.route = Some(route);
+        lookup.is_in_flight = false;
+        lookup.fault = None;
+        lookup.replaced = replaced;
+        lookup.count += 1;
     }
 }
 

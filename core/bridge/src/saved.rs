@@ -149,7 +149,8 @@ impl Saved {
     /// Returns the key and the text if the response is a master's first report of a value.
     pub fn on_response(&mut self, now: Instant, ticket: Ticket, response: &Response<'_>) -> Option<(usize, String)> {
         let (key, slot) = self.slot_of(ticket)?;
-        let (written, is_first) = (slot.request.take()?.1, slot.text.is_none());
+        let written = slot.request.take()?.1;
+        let is_first = slot.text.is_none();
         let is_read = written.is_none();
         let (state, text) = match (response.code, slot.state, LaneState::decode(response.body)) {
             (Code::SUCCESS, State::Open(end), _) => (State::Open(end + 1), written),
@@ -163,7 +164,8 @@ impl Saved {
             }
         };
         let text = text.unwrap_or_default();
-        (slot.state, slot.text) = (state, Some(text.clone()));
+        slot.state = state;
+        slot.text = Some(text.clone());
         // A read that succeeds does not end the refusal of a write.
         slot.fault.take_if(|fault| !is_read || fault.state == BridgeState::Offline);
         if key == STORE && is_read && self.slots(STORE).all(|slot| slot.text != self.values[STORE].1) {
@@ -200,13 +202,17 @@ impl Saved {
 impl SavedMaster {
     fn close(&mut self) {
         for slot in &mut self.slots {
-            (slot.state, slot.request) = (State::Closed, None);
+            slot.state = State::Closed;
+            slot.request = None;
         }
     }
 }
 
 impl Slot {
     fn fail(&mut self, fault: Fault, retry_at: Instant) {
-        (self.state, self.request, self.fault, self.retry_at) = (State::Closed, None, Some(fault), retry_at);
+        self.state = State::Closed;
+        self.request = None;
+        self.fault = Some(fault);
+        self.retry_at = retry_at;
     }
 }

@@ -49,7 +49,8 @@ impl Sources {
 
     /// Adds the brokers of a saved list. [`Self::update`] must follow.
     pub fn restore(&mut self, text: &str) {
-        let (mut entries, hash) = (text.split(';'), |text| u32::from_str_radix(text, 16).ok());
+        let mut entries = text.split(';');
+        let hash = |text| u32::from_str_radix(text, 16).ok();
         let is_foreign = entries.next().and_then(hash) != Some(self.cluster);
         if !text.is_empty() {
             self.reported_at = Some(entries.clone().next().and_then(|at| at.parse().ok()).unwrap_or(0));
@@ -59,7 +60,8 @@ impl Sources {
             if let (Some(address), Some(day), Some(name)) = (parts.next().and_then(hash), parts.next(), parts.next()) {
                 let (day, replaced_at) =
                     day.split_once('/').map_or((day, 0), |(day, at)| (day, at.parse().unwrap_or(0)));
-                let (absent_since, is_former) = (day.parse().ok(), day == "x");
+                let absent_since = day.parse().ok();
+                let is_former = day == "x";
                 let source = Source {
                     address,
                     absent_since,
@@ -79,11 +81,13 @@ impl Sources {
     pub fn update(&mut self, routes: &Routes, topic: &str, is_drain: bool, now: Unix) -> Vec<String> {
         let mut retired = Vec::new();
         let Some(route) = routes.get(topic) else { return retired };
-        let (rank, mut newest) = (self.names().count() + 1, 0);
+        let rank = self.names().count() + 1;
+        let mut newest = 0;
         for queues in &route.queues {
             let source =
                 self.brokers.get_or_insert_with(queues.broker.clone(), || Source { rank, ..Source::default() });
-            (source.is_foreign, newest) = (false, newest.max(source.rank));
+            source.is_foreign = false;
+            newest = newest.max(source.rank);
             source.is_former &= !is_drain;
         }
         for (name, source) in self.brokers.iter_mut() {

@@ -119,7 +119,8 @@ impl Topic {
             (Some(_), None) => LiteRule::Remove,
             (None, None) => LiteRule::Keep,
         };
-        let (source_queue, destination) = (mapping.source.queue_name(), mapping.destination.to_string());
+        let source_queue = mapping.source.queue_name();
+        let destination = mapping.destination.to_string();
         let hash = [side.name(), &source_queue, &destination].into_iter().fold(0, mix_text);
         let mut add = |value: &str| saved.add(format!("{}:{hash:016X}:{value}", config.name));
         let sources_key = (side == Side::Remote || config.standalone).then(|| add("sources"));
@@ -160,14 +161,16 @@ impl Topic {
 
     /// Adds a lane for each new source queue. A lite topic gets one on every broker of its parent.
     pub fn add_lanes(&mut self, cx: &Context, lanes: &mut Vec<Lane>, seed: u64) {
-        let (side, source) = (self.names.side, &self.names.mapping.source);
+        let side = self.names.side;
+        let source = &self.names.mapping.source;
         let Some(route) = cx.cluster(side).routes.get(&source.topic) else { return };
         let mut problem = None;
         self.scans.retain(|scan| {
             route.queues.iter().any(|queues| queues.broker == scan.broker && queues.read_queues == scan.read_queues)
         });
         for queues in route.queues.iter().filter(|queues| !is_absent(route, &queues.broker)) {
-            let (is_whole, selected) = (self.selected.is_empty(), self.selected.iter());
+            let is_whole = self.selected.is_empty();
+            let selected = self.selected.iter();
             let selected = selected.filter(|queue| queue.broker == queues.broker);
             if !is_whole && selected.clone().next().is_none() {
                 continue;
@@ -177,7 +180,8 @@ impl Topic {
                 continue;
             }
             if source.lite.is_none() && queues.write_queues > queues.read_queues {
-                let (broker, count) = (&queues.broker, queues.write_queues);
+                let broker = &queues.broker;
+                let count = queues.write_queues;
                 problem = Some(format!("has unreadable queues on broker '{broker}'; raise readQueueNums to {count}"));
             }
             let needs_scan = cx.config.drain && is_whole && source.lite.is_none();
@@ -206,8 +210,10 @@ impl Topic {
 
     /// Compares the known source brokers with the route, and saves them.
     pub fn update_sources(&mut self, cx: &mut Context, lanes: &[Lane]) {
-        let (side, topic) = (self.names.side, &self.names.mapping.source.topic);
-        let (routes, sources) = (&cx.clusters[side as usize].routes, &mut cx.sources[self.names.index]);
+        let side = self.names.side;
+        let topic = &self.names.mapping.source.topic;
+        let routes = &cx.clusters[side as usize].routes;
+        let sources = &mut cx.sources[self.names.index];
         let (Some(key), Some(_)) = (self.names.sources_key, routes.get(topic)) else { return };
         let mut retired = sources.update(routes, topic, cx.config.drain, cx.now.wall);
         // A standalone bridge may be draining, which must not succeed merely because time has passed.
@@ -220,7 +226,8 @@ impl Topic {
         if side == Side::Remote && gone != self.gone && gone.len() < sources.names().count() {
             let received = &mut cx.received[self.names.index];
             received.reload();
-            (received.is_needed, self.gone) = (true, gone);
+            received.is_needed = true;
+            self.gone = gone;
         }
         let names = self.absent_brokers(cx, lanes).join("', '");
         self.absence = (!names.is_empty()).then(|| {
@@ -261,7 +268,8 @@ impl Topic {
         for scan in &mut self.scans {
             scan.advance(cx, &self.names, Owner::Topic(index));
         }
-        let (now, source) = (cx.now, &self.names.mapping.source);
+        let now = cx.now;
+        let source = &self.names.mapping.source;
         let cluster = cx.cluster_mut(self.names.side);
         if self.fault.is_some() || self.absence.is_some() || self.scan_fault().is_some() {
             cluster.routes.invalidate(&source.topic);
@@ -286,7 +294,9 @@ impl Topic {
     /// Pulls from each absent broker whose address is known. Only the broker can confirm that it lacks the topic.
     fn check_absent_brokers(&mut self, index: usize, cx: &mut Context, lanes: &[Lane]) {
         self.update_sources(cx, lanes);
-        let (absent, now, cluster) = (self.absent_brokers(cx, lanes), cx.now, cx.cluster_mut(self.names.side));
+        let absent = self.absent_brokers(cx, lanes);
+        let now = cx.now;
+        let cluster = cx.cluster_mut(self.names.side);
         self.absence_check_at = now.mono.plus_ms(ABSENCE_CHECK_MS);
         cluster.routes.track(ALL_BROKERS);
         cluster.routes.invalidate(ALL_BROKERS);
@@ -329,8 +339,10 @@ impl Topic {
 
     /// Returns the most severe state of the topic's lanes, and its cause.
     pub fn state<'a>(&'a self, cx: &'a Context, lanes: &'a [Lane]) -> (BridgeState, Option<&'a Arc<str>>) {
-        let (side, mapping) = (self.names.side, &self.names.mapping);
-        let (sources, destinations) = (&cx.cluster(side).routes, &cx.cluster(side.other()).routes);
+        let side = self.names.side;
+        let mapping = &self.names.mapping;
+        let sources = &cx.cluster(side).routes;
+        let destinations = &cx.cluster(side.other()).routes;
         // An edge broker usually creates a topic with its first message, so a missing one is just empty.
         let is_empty = self.is_missing && side == Side::Local && !cx.config.standalone;
         let fault = if is_empty { destinations.fault(&mapping.destination.topic) } else { self.fault.as_ref() };

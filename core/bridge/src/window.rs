@@ -53,7 +53,8 @@ impl Window {
 
     /// Starts over, because the next connection may be slower.
     pub fn reset(&mut self) {
-        (self.bytes, self.min_latency_ms) = (INITIAL_BYTES.min(self.max), u64::MAX);
+        self.bytes = INITIAL_BYTES.min(self.max);
+        self.min_latency_ms = u64::MAX;
     }
 
     /// Records that a busy broker has refused a request for `bytes`.
@@ -73,7 +74,8 @@ impl Window {
 
     /// Returns the limits for a lane of this direction that occupies `own`. `other` is the opposite direction.
     pub fn budget(&self, other: &Self, own: Usage) -> Budget {
-        let (others, busy) = (self.usage - own, self.busy_lanes.max(1));
+        let others = self.usage - own;
+        let busy = self.busy_lanes.max(1);
         Budget {
             share: (self.bytes / busy).min(self.max / (busy + other.busy_lanes)),
             memory: self.max.saturating_sub(others.total() + other.usage.total()),

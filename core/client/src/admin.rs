@@ -155,7 +155,9 @@ impl Client {
             AdminRequest::TopicGroups { topic } => Request::Admin(Admin::TopicGroups { topic }),
             AdminRequest::GroupMembers { group } => Request::Admin(Admin::ConsumerConnections { group }),
             AdminRequest::QueryMessages { topic, key, unique, from, to, max } => {
-                let (start, end, max) = (*from, *to, *max as i32);
+                let start = *from;
+                let end = *to;
+                let max = *max as i32;
                 Request::QueryMessage(QueryMessage { topic, key, max, start, end, unique: *unique, by_tag: false })
             }
             AdminRequest::EndTransaction { group, offset, offset_message_id, message_id, commit, checked, .. } => {
@@ -182,9 +184,11 @@ impl Client {
         };
         // Apache's broker does not respond when the outcome of a transaction is reported as unknown.
         if matches!(admin_request, AdminRequest::EndTransaction { commit: None, .. }) {
-            let (timers, timeout) = (&mut self.timers, self.config.request_timeout);
+            let timers = &mut self.timers;
+            let timeout = self.config.request_timeout;
             for (_, address) in brokers {
-                let (urgency, purpose) = (Urgency::Background, Purpose::Notify);
+                let urgency = Urgency::Background;
+                let purpose = Purpose::Notify;
                 self.connections.send_request(now.mono, timers, address, &request, true, timeout, urgency, purpose);
             }
             return self.finish_admin(id, Ok(AdminResponse::Done));
@@ -318,7 +322,8 @@ impl Client {
         if call.pending > 0 {
             return;
         }
-        let (response, error) = (call.response.take(), call.error.take());
+        let response = call.response.take();
+        let error = call.error.take();
         // Queries about a consumer group go to all brokers, and some may not know the group, so a partial result is
         // accepted. Every other call must succeed on all target brokers.
         let allow_partial =

@@ -126,7 +126,8 @@ impl Client {
         }
         let version = self.heartbeats.version;
         let broker = self.heartbeats.brokers.get_or_insert_with(address.to_string(), BrokerHeartbeat::default);
-        (broker.sent, broker.attempted) = (version, version);
+        broker.sent = version;
+        broker.attempted = version;
         let purpose = Purpose::Heartbeat { address: address.to_string(), version };
         self.send_heartbeat_with(now, address, self.consumers.describe(), purpose);
     }

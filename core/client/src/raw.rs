@@ -82,7 +82,8 @@ mod tests {
         for request in binary.iter().chain([&json]) {
             let mut bytes =
                 sign::request_with_body(request, RequestId(7), Some(&credentials), 0, &mut |out| out.extend(b"body"));
-            let (len, mut frames) = (bytes.len(), Frames::new());
+            let len = bytes.len();
+            let mut frames = Frames::new();
             assert_eq!(frames.split(&mut bytes, MAX_FRAME), Ok(len));
             let frame = frames.get(0, &bytes).expect("one frame");
             assert_eq!((frame.is_binary(), frame.body()), (binary.contains(request), &b"body"[..]));

@@ -164,7 +164,8 @@ impl Client {
         let changed = self.routes.update(topic, route, default);
         let entry = self.routes.topic(topic);
         entry.keep_keys(now.mono, keys, found);
-        (entry.in_flight, entry.checked_at) = (false, Some(now.wall));
+        entry.in_flight = false;
+        entry.checked_at = Some(now.wall);
         entry.has_response = true;
         let waiting = core::mem::take(&mut entry.waiting);
         if entry.write.is_empty() && (route.is_headless() || !entry.keys.is_empty()) {
@@ -199,8 +200,10 @@ impl Client {
 
     fn on_route_missing(&mut self, now: Now, topic: &Arc<str>, error: &ClientError) {
         let entry = self.routes.topic(topic);
-        (entry.in_flight, entry.checked_at) = (false, Some(now.wall));
-        (entry.error, entry.template) = (Some(error.clone()), None);
+        entry.in_flight = false;
+        entry.checked_at = Some(now.wall);
+        entry.error = Some(error.clone());
+        entry.template = None;
         let usable = !entry.write.is_empty();
         // A broker has had the topic. A NameServer that has restarted lacks it only until that broker registers again.
         let awaits_broker = error.kind == ErrorKind::NoRoute && entry.lite_broker.is_some();

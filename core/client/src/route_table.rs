@@ -136,7 +136,9 @@ impl Routes {
                 id,
             }));
         };
-        let (mut read, mut write, mut keys) = (Vec::new(), Vec::new(), Vec::new());
+        let mut read = Vec::new();
+        let mut write = Vec::new();
+        let mut keys = Vec::new();
         for data in &route.queues {
             if data.perm & placement::READ != 0 {
                 add(&mut read, &data.broker, limit(data.read_queues));
@@ -150,7 +152,8 @@ impl Routes {
         }
         sorted::sort(&mut read);
         read.dedup();
-        let (previous, listed) = (self.topic(name).lite_broker.take(), placement::lite_broker(route));
+        let previous = self.topic(name).lite_broker.take();
+        let listed = placement::lite_broker(route);
         let is_missing = previous.as_deref().is_some_and(|previous| {
             let is_renamed =
                 listed.and_then(|listed| self.master(listed)).is_some_and(|at| self.master(previous) == Some(at));
@@ -178,7 +181,8 @@ impl Routes {
     pub(super) fn evict(&mut self, name: &Arc<str>) {
         if let Some(old) = self.topics.remove(name).filter(|old| old.has_lite_sends && !old.from_default) {
             let entry = self.topic(name);
-            (entry.lite_broker, entry.has_lite_sends) = (old.lite_broker, true);
+            entry.lite_broker = old.lite_broker;
+            entry.has_lite_sends = true;
         }
     }
 

@@ -139,7 +139,8 @@ mod tests {
         fn timers_fire_in_deadline_order(
             steps in proptest::collection::vec((0_u8..4, 0_u64..20, 0_u64..50), 0..400),
         ) {
-            let (mut timers, mut model) = (Timers::default(), BTreeMap::new());
+            let mut timers = Timers::default();
+            let mut model = BTreeMap::new();
             let mut max_len = 0;
             for (step, number, at) in steps {
                 let timer = Timer::Send(SendId(number));

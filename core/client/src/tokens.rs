@@ -145,10 +145,14 @@ impl Client {
                 Some("it returned the current token, which expires soon; return a new one")
             }
             Ok(token) => {
-                (tokens.token, tokens.version) = (token.to_string(), tokens.version + 1);
-                (tokens.provided_at, tokens.expires_at) = (now.mono, NEVER);
+                tokens.token = token.to_string();
+                tokens.version += 1;
+                tokens.provided_at = now.mono;
+                tokens.expires_at = NEVER;
                 tokens.due_at = tokens.lifetime_ms.map_or(NEVER, |ms| now.mono.plus_ms((ms / 2).max(MIN_DELAY_MS)));
-                (tokens.is_refused, tokens.is_requested, tokens.last_error) = (false, false, None);
+                tokens.is_refused = false;
+                tokens.is_requested = false;
+                tokens.last_error = None;
                 None
             }
         };
@@ -178,8 +182,10 @@ impl Client {
             backoff = backoff.max(1000);
         }
         tokens.due_at = now.mono.plus_ms(backoff + self.random.below(backoff as usize / 2) as u64);
-        (tokens.failures, tokens.failed_at) = (tokens.failures.saturating_add(1), now.mono);
-        (tokens.is_requested, tokens.last_error) = (false, Some(error.clone()));
+        tokens.failures = tokens.failures.saturating_add(1);
+        tokens.failed_at = now.mono;
+        tokens.is_requested = false;
+        tokens.last_error = Some(error.clone());
         if is_reported {
             self.events.push_back(Event::TokenError { error });
         }
@@ -196,7 +202,8 @@ impl Client {
         let Some(tokens) = &mut self.tokens else { return };
         // A client without connections needs no token.
         if tokens.due_at <= now.mono && self.connections.has_links() {
-            (tokens.is_requested, tokens.due_at) = (true, now.mono.plus_ms(PROVIDER_TIMEOUT_MS));
+            tokens.is_requested = true;
+            tokens.due_at = now.mono.plus_ms(PROVIDER_TIMEOUT_MS);
             self.events.push_back(Event::TokenNeeded);
         }
         let is_valid = now.mono < tokens.expires_at;

@@ -105,7 +105,8 @@ impl Client {
             return;
         }
         let Some(group) = self.consumers.groups.get(&group).map(|group| group.name.clone()) else { return };
-        let (id, keys) = (&message.message_id(), message.property(KEYS).unwrap_or_default());
+        let id = &message.message_id();
+        let keys = message.property(KEYS).unwrap_or_default();
         let elapsed = now.mono.ms_since(received_at);
         // This ID links the `SubBefore` and `SubAfter` records of one delivery.
         let delivery = format!("{id}-{}", message.reconsume_times);

@@ -80,7 +80,8 @@ impl RequestTimeout {
 
     /// Restarts the request's clock when its connection opens. The deadline stays the same.
     pub(super) fn on_connected(&mut self, now: Instant) {
-        (self.sent_at, self.timeout_ms) = (now, self.deadline.ms_since(now));
+        self.sent_at = now;
+        self.timeout_ms = self.deadline.ms_since(now);
     }
 
     /// Returns the time from sending the request to its current deadline, in ms.
@@ -110,7 +111,8 @@ impl Progress {
     /// Records that the server answered `request`, and so has received all earlier bytes.
     pub(super) fn on_response(&mut self, now: Instant, request: &RequestTimeout) {
         if request.end > self.confirmed {
-            (self.confirmed, self.confirmed_at) = (request.end, now);
+            self.confirmed = request.end;
+            self.confirmed_at = now;
         }
     }
 
@@ -131,7 +133,8 @@ impl Progress {
         if self.is_transferring && now.ms_since(self.active_at) > 0 {
             self.transferred_at = now;
         }
-        (self.active_at, self.is_transferring) = (now, true);
+        self.active_at = now;
+        self.is_transferring = true;
     }
 
     /// Checks a request whose deadline has passed, and extends the deadline if a transfer explains the delay.

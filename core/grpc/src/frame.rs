@@ -79,7 +79,8 @@ impl Decoder {
         if bytes.remaining() < PREFIX_BYTES {
             return Ok(None);
         }
-        let (flag, len) = (bytes.get_u8(), bytes.get_u32() as usize);
+        let flag = bytes.get_u8();
+        let len = bytes.get_u32() as usize;
         if flag != 0 {
             let message = "compressed gRPC messages are not supported; disable compression on the channel";
             return Err(GrpcError::new(GrpcCode::Unimplemented, message));

@@ -136,7 +136,8 @@ pub async fn on_broker<R: Message + Default>(
     }
     let cluster = host.cluster().await?;
     let Some(address) = master_of(&cluster.brokers, broker) else {
-        let (broker, topic) = (broker.escape_debug(), topic.escape_debug());
+        let broker = broker.escape_debug();
+        let topic = topic.escape_debug();
         let message = format!(
             "broker [{broker}], which has this message of topic [{topic}], has no registered master; retry when it is running"
         );

@@ -128,7 +128,8 @@ impl ClientState {
     /// Returns the membership in `group`, which replaces a membership in any other group.
     fn join(&mut self, now: Unix, group: &str, kind: ClientType) -> &mut Consumer {
         if self.consumer.as_ref().is_none_or(|consumer| consumer.group != group) {
-            (self.consumer, self.registered_at) = (None, None);
+            self.consumer = None;
+            self.registered_at = None;
         }
         self.consumer.get_or_insert_with(|| Consumer {
             group: group.into(),
@@ -252,7 +253,8 @@ pub(crate) async fn ensure_producer(host: &impl Host, topic: &str) {
 
 /// Handles Heartbeat.
 pub(crate) async fn heartbeat(host: &impl Host, request: HeartbeatRequest) -> Result<(), Status> {
-    let (group, kind) = (name_of(request.group.as_ref()), request.client_type());
+    let group = name_of(request.group.as_ref());
+    let kind = request.client_type();
     if kind != ClientType::Producer && !group.is_empty() {
         validate::group(request.group.as_ref())?;
         let now = host.now().wall;

@@ -36,7 +36,8 @@ impl Target {
         Some(match method {
             Method::SendMessage => {
                 let message = first_message(&request)?;
-                let (topic, system) = (topic(message.topic)?, message.system_properties?);
+                let topic = topic(message.topic)?;
+                let system = message.system_properties?;
                 let group = system.message_group.as_deref().filter(|group| !group.is_empty()).map(java_hash);
                 if system.lite_topic.is_some_and(|lite| !lite.is_empty()) {
                     Self::Lite(topic)

@@ -86,7 +86,8 @@ impl TestHost {
     }
 
     pub fn with_config(config: BrokerConfig) -> Self {
-        let (store, recovered) = (MemoryStore::new(1 << 30), RecoveredStore::empty(16 << 20, false));
+        let store = MemoryStore::new(1 << 30);
+        let recovered = RecoveredStore::empty(16 << 20, false);
         let world = World {
             node: TestBroker::with_recovered(config, store, recovered),
             access: Arc::new(AccessControl::new(AuthConfig::default(), "", Users::default())),
@@ -125,7 +126,8 @@ impl TestHost {
 
     /// Runs `future` to completion, and advances the clock while it waits.
     pub fn run<F: Future>(&self, future: F) -> F::Output {
-        let (mut future, started) = (pin!(future), self.now().mono);
+        let mut future = pin!(future);
+        let started = self.now().mono;
         loop {
             if let Poll::Ready(output) = poll_once(future.as_mut()) {
                 return output;
@@ -209,7 +211,8 @@ impl Host for TestHost {
     fn respond(&self, frame: Vec<u8>) {
         testing::with_frame(&frame, |frame| {
             assert!(frame.is_response());
-            let (id, response) = (frame.request_id(), Response::from_frame(frame));
+            let id = frame.request_id();
+            let response = Response::from_frame(frame);
             self.world.borrow_mut().drive(|node| node.broker.handle_response(node.now, self.conn, id, &response));
         });
     }
@@ -226,8 +229,10 @@ impl Host for TestHost {
         let world = self.world.borrow();
         let config = world.node.broker.config();
         let local = BrokerView::topic(&world.node.broker, topic).map(|topic| {
-            let (name, addresses) = (config.name.clone(), vec![(0, format!("{}", config.host))]);
-            let (read_queues, write_queues) = (topic.read_queues as i32, topic.write_queues as i32);
+            let name = config.name.clone();
+            let addresses = vec![(0, format!("{}", config.host))];
+            let read_queues = topic.read_queues as i32;
+            let write_queues = topic.write_queues as i32;
             let queues = QueueData { broker: name.clone(), read_queues, write_queues, perm: topic.perm, sys_flag: 0 };
             let brokers = vec![BrokerData { name, addresses, ..BrokerData::default() }];
             Arc::new(TopicRoute { brokers, queues: vec![queues], order_conf: None })

@@ -19,7 +19,8 @@ use skylark_grpc::{Code, GrpcCode, Metadata, Method, Status, frame, identify, pa
 /// Returns the first word and the hexadecimal last word of each line.
 fn vectors(file: &str) -> impl Iterator<Item = (&str, Vec<u8>)> {
     file.lines().filter(|line| !line.starts_with('#')).filter_map(|line| {
-        let ((name, _), (_, hex)) = (line.split_once(' ')?, line.rsplit_once(' ')?);
+        let (name, _) = line.split_once(' ')?;
+        let (_, hex) = line.rsplit_once(' ')?;
         let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("the vector is hexadecimal");
         Some((name, (0..hex.len()).step_by(2).map(byte).collect()))
     })

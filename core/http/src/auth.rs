@@ -77,7 +77,8 @@ impl Caller {
         }
         let access = gate.access().ok_or_else(|| unusable(gate, G::NO_USERS))?;
         if let Some(token) = bearer {
-            let (token, now) = (gate.verify_token(token).await.map_err(token_error)?, gate.now());
+            let token = gate.verify_token(token).await.map_err(token_error)?;
+            let now = gate.now();
             return Ok(Self {
                 expires_at: Some(now + token.remaining_ms(now) as i64),
                 ..Self::new(token.principal(), ip)

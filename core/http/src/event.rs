@@ -53,7 +53,8 @@ impl EventCache {
         if let Some(data) = lock().get(&key) {
             return Arc::clone(data);
         }
-        let (data, mut events) = (Arc::from(encode()), lock());
+        let data = Arc::from(encode());
+        let mut events = lock();
         events.insert(key, Arc::clone(&data));
         if events.len() > CACHED_EVENTS {
             events.pop_first();
@@ -190,7 +191,8 @@ impl<H: Host> EventWriter<H> {
     /// Passes the buffered events to the connection. Waits while the client is behind.
     pub async fn flush(&mut self) {
         self.send_buffer().await;
-        (self.charge, self.guard) = (None, None);
+        self.charge = None;
+        self.guard = None;
     }
 
     async fn lock(&mut self) {
@@ -289,7 +291,8 @@ mod tests {
 
     #[test]
     fn recent_message_is_encoded_once() {
-        let (cache, mut encoded) = (EventCache::default(), 0);
+        let cache = EventCache::default();
+        let mut encoded = 0;
         for at in (0..200).chain(100..200) {
             let data = cache.get((LogPos(at.into()), (0, 0)), || {
                 encoded += 1;
@@ -302,7 +305,8 @@ mod tests {
 
     #[test]
     fn batch_waits_for_memory() {
-        let (mut free, mut pauses) = ([None, None, Some(7)].into_iter(), 0);
+        let mut free = [None, None, Some(7)].into_iter();
+        let mut pauses = 0;
         let pause = || {
             pauses += 1;
             async {}

@@ -211,7 +211,8 @@ fn parse_target(names: &str, query: &mut Vec<(String, String)>) -> Result<Target
 
 fn parse_path(names: &str) -> Result<Target, ApiError> {
     let (topic, lite) = names.split_once('/').map_or((names, None), |(topic, lite)| (topic, Some(lite)));
-    let (topic, lite) = (decode_name(topic), lite.map(decode_name));
+    let topic = decode_name(topic);
+    let lite = lite.map(decode_name);
     if light::is_light(&topic) {
         return Err(ApiError::bad_request(
             "a topic name cannot start with %LMQ%; use /topics/TOPIC/LITE for a lite topic",
@@ -246,10 +247,12 @@ fn parse_query(query: &str) -> Result<Vec<(String, String)>, ApiError> {
             ApiError::bad_request("invalid query: percent-encode it as UTF-8, without the characters U+0001 and U+0002")
         })
     };
-    let (mut pairs, mut names) = (Vec::new(), BTreeSet::new());
+    let mut pairs = Vec::new();
+    let mut names = BTreeSet::new();
     for pair in split_query(query) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let (name, value) = (decode(name)?, decode(value)?);
+        let name = decode(name)?;
+        let value = decode(value)?;
         // An exception may have no text.
         if value.is_empty() && name != "error" {
             return Err(invalid(&name, "it is empty; give it a value or omit it"));
@@ -267,7 +270,9 @@ fn parse_send(request: &Parts, target: &Target, query: &[(String, String)]) -> R
         let message = "Content-Encoding is not supported; send the body without it";
         return Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "bad_request", message));
     }
-    let (mut params, mut keys, mut items) = (SendParams::default(), Vec::new(), Vec::new());
+    let mut params = SendParams::default();
+    let mut keys = Vec::new();
+    let mut items = Vec::new();
     let content_type = request.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let is_overridden = query.iter().any(|(name, _)| name.strip_prefix("property.") == Some(CONTENT_TYPE_PROPERTY));
     items.extend(content_type.filter(|_| !is_overridden).map(|value| (CONTENT_TYPE_PROPERTY, value)));

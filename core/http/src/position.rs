@@ -57,7 +57,8 @@ impl Position {
         let parts = id.splitn(MAX_BROKERS, '_').map(|part| Self::parse(part).map(|part| (part.scope, part)));
         self.others = parts.collect::<Option<_>>().ok_or_else(|| invalid("it is malformed"))?;
         if let Some(own) = self.others.remove(&self.scope) {
-            (self.offsets, self.as_of) = (own.offsets, own.as_of);
+            self.offsets = own.offsets;
+            self.as_of = own.as_of;
         } else if !self.others.keys().copied().any(is_known) {
             return Err(invalid("it belongs to another topic or broker"));
         }

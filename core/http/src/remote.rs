@@ -66,7 +66,8 @@ pub struct RemoteEvent<C> {
 impl<C> RemoteEvent<C> {
     pub fn parse(mut rest: Bytes, charge: C) -> Option<Self> {
         const DATA: &[u8] = b"data: {";
-        let (mut name, mut position) = (String::new(), None);
+        let mut name = String::new();
+        let mut position = None;
         while !rest.is_empty() && !rest.starts_with(DATA) {
             let line = rest.split_to(rest.iter().position(|byte| *byte == b'\n')? + 1);
             match str::from_utf8(&line).ok()?.trim_end().split_once(": ") {

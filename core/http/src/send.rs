@@ -91,14 +91,15 @@ fn receipt(broker: &str, target: &Target, params: &SendParams, sent: &SendRespon
     value["topic"] = target.topic.as_str().into();
     value["broker"] = broker.into();
     if let Some(dedup) = sent.dedup {
-        (value["duplicate"], value["contentDiffers"]) =
-            ((dedup != Dedup::New).into(), (dedup == Dedup::ContentDiffers).into());
+        value["duplicate"] = (dedup != Dedup::New).into();
+        value["contentDiffers"] = (dedup == Dedup::ContentDiffers).into();
     }
     if let Some(lite) = &target.lite {
         value["lite"] = lite.as_str().into();
     } else if !params.is_delayed {
         // A delayed message gets its offset when it is delivered.
-        (value["queue"], value["offset"]) = (sent.queue_id.into(), sent.queue_offset.into());
+        value["queue"] = sent.queue_id.into();
+        value["offset"] = sent.queue_offset.into();
     }
     json(status, &value)
 }

@@ -85,7 +85,8 @@ impl Subscription {
     }
 
     fn queue_count(&self, local: LocalState) -> Result<usize, ApiError> {
-        let (topic, max_queues) = (&self.target.topic, self.max_queues);
+        let topic = &self.target.topic;
+        let max_queues = self.max_queues;
         match local.queues {
             None => Err(ApiError::no_topic(topic)),
             Some(_) if self.target.lite.is_some() => Ok(1),
@@ -99,7 +100,8 @@ impl Subscription {
     /// Returns a record's offset in the queue that is read, or `None` if the tag filter rejects the record. The broker
     /// compares only the hashes of tags.
     fn offset_of(&self, record: &Record<'_>) -> Option<i64> {
-        let (tags, tag) = (&self.params.tags, || properties::get(record.properties, TAGS));
+        let tags = &self.params.tags;
+        let tag = || properties::get(record.properties, TAGS);
         if !tags.is_empty() && !tags.iter().any(|wanted| Some(wanted.trim()) == tag()) {
             return None;
         }
@@ -177,7 +179,8 @@ pub struct Stream<H: Host> {
 /// Returns the response that streams the events of one topic.
 pub async fn start<H: Host>(host: &H, target: Target, params: StreamParams) -> Result<Response<Body<H>>, ApiError> {
     let (chunks, body) = mpsc::channel(1);
-    let (budget, writer) = (queue_budget(host.caller()), EventWriter::new(host.clone(), chunks.clone()));
+    let budget = queue_budget(host.caller());
+    let writer = EventWriter::new(host.clone(), chunks.clone());
     let source = Source::Stream(open(host, (target, params), budget, writer).await?);
     Ok(event::response(Body::Stream(body, Task { chunks, source })))
 }
@@ -266,7 +269,8 @@ impl<H: Host> Stream<H> {
     /// Sets the start position in each of `count` queues. Returns the queues whose resumed offset new messages have
     /// reused, each with that offset. `start` overrides the parameter `from`.
     async fn seek(&mut self, count: usize, start: Option<i64>) -> Result<Vec<(usize, i64)>, ApiError> {
-        let (params, mut gaps) = (&self.subscription.params, Vec::new());
+        let params = &self.subscription.params;
+        let mut gaps = Vec::new();
         let mut from = Some(params.from);
         if let Some(id) = &params.last_event_id {
             let topic = &self.subscription.queue_topic;
@@ -280,7 +284,8 @@ impl<H: Host> Stream<H> {
         // A queue that was added since the id was issued is read from its start.
         self.position.offsets.resize(count, 0);
         for queue in 0..count {
-            let (offset, as_of) = (self.position.offsets[queue], self.position.as_of);
+            let offset = self.position.offsets[queue];
+            let as_of = self.position.as_of;
             if let Some(from) = from {
                 self.position.offsets[queue] =
                     if let Some(start) = start { start } else { self.find(queue, from).await? };
@@ -339,7 +344,8 @@ impl<H: Host> Stream<H> {
 
     pub async fn run(&mut self) {
         let mut tick = self.host.now().mono.plus_ms(KEEP_ALIVE_MS);
-        let (mut timer, mut timer_at) = (pin!(self.host.sleep(KEEP_ALIVE_MS)), None);
+        let mut timer = pin!(self.host.sleep(KEEP_ALIVE_MS));
+        let mut timer_at = None;
         let error = loop {
             if self.is_done() {
                 self.writer.event("done", &self.position, &json!({}));
@@ -442,7 +448,8 @@ impl<H: Host> Stream<H> {
         }
         if now >= *tick {
             *tick = now.plus_ms(KEEP_ALIVE_MS);
-            let (target, access) = (&self.subscription.target, self.subscription.access());
+            let target = &self.subscription.target;
+            let access = self.subscription.access();
             match place(&self.host, target, access, local, ROUTE_TTL).await {
                 // Without a route, nothing suggests that the topic has moved.
                 Err(error) if error.status != StatusCode::SERVICE_UNAVAILABLE => return Err(error),
@@ -491,7 +498,8 @@ impl<H: Host> Stream<H> {
     }
 
     async fn on_reply(&mut self, queue: usize, reply: Reply<LogSlice<H>>) -> Result<(), ApiError> {
-        let (offset, is_partial) = (self.position.offsets[queue], reply.is_partial());
+        let offset = self.position.offsets[queue];
+        let is_partial = reply.is_partial();
         let PullResponse { code, next, slices, .. } = match reply {
             Reply::Pulled(pulled) => pulled,
             Reply::Refused(refusal) => {

@@ -188,7 +188,8 @@ impl NameServer {
     pub(super) fn repeat_reports(&mut self) {
         let has_reports = self.catalogs.followers.values().any(|follower| follower.report.is_some());
         for owner in self.catalogs.followers.values_mut().filter(|follower| has_reports && follower.adopted.is_some()) {
-            (owner.adopted, owner.has_news) = (Some(0), true);
+            owner.adopted = Some(0);
+            owner.has_news = true;
         }
     }
 
@@ -223,7 +224,8 @@ impl NameServer {
         })?;
         let mut request = SyncRequest::decode(&body).map_err(|error| super::admin::invalid_body("catalog", &error))?;
         request.rows.retain(|row| with_users || row.kind != Kind::User);
-        let (cluster, head) = (&request.cluster, &request.stamp.head);
+        let cluster = &request.cluster;
+        let head = &request.stamp.head;
         if [cluster, &head.id, &head.owner].iter().any(|name| name.len() > MAX_NAME_BYTES)
             || self.catalog(cluster).is_none() && self.catalogs.copies.len() >= MAX_CATALOGS
             || self.catalogs.bytes() > 2 * catalog::MAX_BYTES
@@ -335,13 +337,15 @@ impl NameServer {
             catalogs.announce(&request.cluster, |follower| follower.adopted.is_some());
         }
         let sender = catalogs.followers.get_mut(&conn)?;
-        (sender.adopted, sender.has_news) = (request.is_owner.then(|| sender.adopted.unwrap_or(0)), false);
+        sender.adopted = request.is_owner.then(|| sender.adopted.unwrap_or(0));
+        sender.has_news = false;
         let adopted = sender.adopted?;
         let followers = catalogs.followers.values().filter(|follower| follower.cluster == request.cluster);
         let reports = followers.flat_map(|follower| &follower.report).filter(|(serial, ..)| *serial > adopted);
         let (serial, _, report) = reports.min_by_key(|(serial, ..)| *serial)?.clone();
         let sender = catalogs.followers.get_mut(&conn)?;
-        (sender.adopted, sender.has_news) = (Some(serial), true);
+        sender.adopted = Some(serial);
+        sender.has_news = true;
         Some(report)
     }
 
@@ -353,7 +357,8 @@ impl NameServer {
         let mut has_news = false;
         for item in report.iter().flat_map(|report| &report.items).filter(|item| copy.is_pending_lockout(item)) {
             let known = lockouts.entry((cluster.clone(), item.name.clone())).or_insert_with(|| item.clone());
-            (known.value, has_news) = (Users::restrict(known.value.as_ref(), item.value.as_ref()), true);
+            known.value = Users::restrict(known.value.as_ref(), item.value.as_ref());
+            has_news = true;
         }
         self.catalogs.announce(cluster, |_| has_news);
     }

@@ -69,7 +69,8 @@ impl Departed {
         if self.0.len() == MAX_DEPARTED {
             self.0.remove(0);
         }
-        let (identity, expires_at) = (identity.clone(), now.mono.plus_ms(RETENTION_MS));
+        let identity = identity.clone();
+        let expires_at = now.mono.plus_ms(RETENTION_MS);
         self.0.push(Entry { identity, address: address.into(), at: now.wall, expires_at, reason });
     }
 

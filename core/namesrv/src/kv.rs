@@ -59,7 +59,8 @@ impl Kv {
             return Err(Refusal::new(Code::SYSTEM_ERROR, reason));
         }
         self.table.entry(namespace.to_owned()).or_default().insert(key.to_owned(), value.to_owned());
-        (self.keys, self.bytes) = (keys, bytes);
+        self.keys = keys;
+        self.bytes = bytes;
         Ok(())
     }
 

@@ -219,7 +219,8 @@ impl NameServer {
         self.stop_awaiting_users();
         if !is_registered {
             self.expect_topics(&broker.cluster);
-            let (name, address) = (broker.name.clone(), broker.address.clone());
+            let name = broker.name.clone();
+            let address = broker.address.clone();
             self.out.push_back(Output::Event(ServerEvent::BrokerUp { broker: name, address }));
         }
         if outcome.is_min {
@@ -278,7 +279,8 @@ impl NameServer {
 
     fn route(&self, conn: ConnId, topic: &str, standard_json: bool, zone: Option<&str>) -> HandlerResult {
         let options = RouteOptions { zone, acting_master: self.config.acting_master };
-        let (mut absent, home) = (self.routes.absent_brokers(topic), self.home(topic));
+        let mut absent = self.routes.absent_brokers(topic);
+        let home = self.home(topic);
         if let Some(home) = home.filter(|home| !self.routes.is_listed(topic, home)) {
             absent.retain(|name| *name != home);
             absent.insert(0, home);

@@ -51,7 +51,8 @@ impl NameServer {
                 now.ms_since(live.last_seen_at) <= NAME_HOLD_MS && !is_silent
             })
         };
-        let (id, state_version) = (new.id, new.version.state_version);
+        let id = new.id;
+        let state_version = new.version.state_version;
         let is_same = |old: &&NameConflict| old.name == new.name && (old.id, old.state_version) == (id, state_version);
         let previous = self.conflicts.get(&new.address).filter(is_same);
         let is_duplicate = previous.is_some_and(|old| old.is_duplicate && now < old.expires_at);
@@ -59,7 +60,8 @@ impl NameServer {
             if let Some(holder) = self.probe_holder(now, new)
                 && (self.conflicts.len() < MAX_BROKERS || self.conflicts.contains_key(&new.address))
             {
-                let (name, expires_at) = (new.name.clone(), now.plus_ms(EXPIRY_MS));
+                let name = new.name.clone();
+                let expires_at = now.plus_ms(EXPIRY_MS);
                 let conflict = NameConflict { name, id, state_version, holder, is_duplicate, expires_at };
                 self.conflicts.insert(new.address.clone(), conflict);
             }

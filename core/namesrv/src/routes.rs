@@ -236,8 +236,9 @@ impl Routes {
             _ if !is_alive(&holder.address) => return Ok(()),
             _ => {}
         }
-        let (name, address, cluster) =
-            (new.name.escape_debug(), holder.address.escape_debug(), broker.cluster.escape_debug());
+        let name = new.name.escape_debug();
+        let address = holder.address.escape_debug();
+        let cluster = broker.cluster.escape_debug();
         let reason = format!(
             "duplicate broker name: {name} is already registered at {address} in cluster {cluster}; if that broker is \
              gone, a retry succeeds in a few seconds. Otherwise give one of the brokers a different name (--name or \
@@ -269,12 +270,15 @@ impl Routes {
     }
 
     fn remove(&mut self, brokers: &[(String, i64)]) -> Vec<RemovedBroker> {
-        let (mut removed, mut removed_names, mut masterless) = (Vec::new(), OrdSet::new(), OrdSet::new());
+        let mut removed = Vec::new();
+        let mut removed_names = OrdSet::new();
+        let mut masterless = OrdSet::new();
         for (name, id) in brokers {
             let Some(broker) = self.brokers.get_mut(name) else { continue };
             let was_min = broker.addresses.keys().next() == Some(id) && broker.acting_master == Some(true);
             let Some(entry) = broker.addresses.remove(id) else { continue };
-            let (was_last, acting) = (broker.addresses.is_empty(), broker.acting_master == Some(true));
+            let was_last = broker.addresses.is_empty();
+            let acting = broker.acting_master == Some(true);
             removed.push(RemovedBroker { broker: name.clone(), address: entry.address, was_min: was_min && !was_last });
             if was_last {
                 self.brokers.remove(name);

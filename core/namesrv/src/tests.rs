@@ -71,7 +71,8 @@ fn initial_password_needs_a_master_that_has_not_replaced_it() {
 
     let [initial, inner] = ["admin", "inner"].map(|name| Credentials::new(name, "secret"));
     let start = || {
-        let (initial_user, inner) = (Some(initial.clone()), Some(inner.clone()));
+        let initial_user = Some(initial.clone());
+        let inner = Some(inner.clone());
         let auth = AuthConfig { authentication: true, initial_user, inner, ..AuthConfig::default() };
         let mut namesrv = NameServer::new(NamesrvConfig { auth, ..NamesrvConfig::default() }, NOW);
         namesrv.handle_timeout(at(60_000));
@@ -174,7 +175,8 @@ fn addresses(namesrv: &mut NameServer) -> String {
 #[test]
 fn live_broker_keeps_its_name() {
     let mut namesrv = NameServer::new(NamesrvConfig::default(), NOW);
-    let (first, second) = (broker("a", "10.0.0.1:1"), broker("a", "10.0.0.2:2"));
+    let first = broker("a", "10.0.0.1:1");
+    let second = broker("a", "10.0.0.2:2");
     assert_eq!(register_at(&mut namesrv, 0, first.clone()), Ok(()));
     let reason = register_at(&mut namesrv, 30_000, second.clone()).expect_err("the name is taken");
     assert!(
@@ -207,7 +209,8 @@ fn live_broker_keeps_its_name() {
 #[test]
 fn rejected_broker_cannot_take_name_while_holder_restarts() {
     let mut namesrv = NameServer::new(NamesrvConfig::default(), NOW);
-    let (first, second) = (broker("a", "10.0.0.1:1"), broker("a", "10.0.0.2:2"));
+    let first = broker("a", "10.0.0.1:1");
+    let second = broker("a", "10.0.0.2:2");
     assert_eq!(register_at(&mut namesrv, 0, first.clone()), Ok(()));
     assert!(register_at(&mut namesrv, 10_000, second.clone()).is_err());
     namesrv.on_probe_response(ConnId(1));
@@ -302,7 +305,8 @@ fn refused(reply: Reply<NoSlice>) -> Refusal {
 #[test]
 fn kv_config_is_editable_and_order_config_reaches_brokers_and_routes() {
     let mut namesrv = namesrv();
-    let (namespace, key) = (kv::ORDER, "T");
+    let namespace = kv::ORDER;
+    let key = "T";
     assert_eq!(refused(admin_request(&mut namesrv, Namesrv::GetKv { namespace, key })).code, Code::QUERY_NOT_FOUND);
     assert_eq!(refused(admin_request(&mut namesrv, Namesrv::ListKv { namespace })).code, Code::QUERY_NOT_FOUND);
     assert_eq!(admin_request(&mut namesrv, Namesrv::PutKv { namespace, key, value: "a:4" }), Reply::Done);
@@ -422,7 +426,9 @@ fn heartbeat_and_version_query_keep_broker_alive() {
     }
     assert!(has_route(&mut namesrv));
     let query_version = |namesrv: &mut NameServer, version: &[u8]| {
-        let (name, address, cluster) = ("a", "10.0.0.1:10911", "C");
+        let name = "a";
+        let address = "10.0.0.1:10911";
+        let cluster = "C";
         admin_request(namesrv, Namesrv::QueryVersion { name, address, cluster, id: 0, version: Body(version) })
     };
     let same = br#"{"counter":1,"stateVersion":0,"timestamp":1}"#;
@@ -438,7 +444,8 @@ fn heartbeat_and_version_query_keep_broker_alive() {
 #[test]
 fn inactive_broker_expires_after_two_minutes_with_scans_every_ten_seconds() {
     let mut namesrv = namesrv();
-    let (mut scans, mut removed_at) = (Vec::new(), None);
+    let mut scans = Vec::new();
+    let mut removed_at = None;
     while removed_at.is_none() {
         let due = namesrv.poll_timeout().expect("the next scan is scheduled");
         namesrv.handle_timeout(Now { mono: due, ..NOW });

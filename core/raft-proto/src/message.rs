@@ -298,7 +298,8 @@ macro_rules! encoded {
             }
 
             fn merge_from(&mut self, from: &mut CodedInputStream<'_>) -> ProtobufResult<()> {
-                let (read, mut bytes): (fn(&[u8]) -> Option<Self>, _) = ($read, Vec::new());
+                let read: fn(&[u8]) -> Option<Self> = $read;
+                let mut bytes = Vec::new();
                 while !from.eof()? {
                     bytes.push(from.read_raw_byte()?);
                 }

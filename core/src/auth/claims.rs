@@ -79,7 +79,8 @@ fn check_parties(json: &str, config: &TokenConfig) -> Result<(), String> {
 }
 
 fn subject_id(json: &str, config: &TokenConfig) -> Result<String, String> {
-    let (names, mut parts) = (&config.subject_claims, Vec::new());
+    let names = &config.subject_claims;
+    let mut parts = Vec::new();
     for name in names.split(',').map(str::trim) {
         let part = find(json, name).and_then(string).filter(|part| !part.is_empty());
         let part = part.ok_or_else(|| format!("its subject ({name}) must be a string that is not empty"))?;
@@ -115,7 +116,8 @@ fn string(raw: &str) -> Option<Cow<'_, str>> {
 
 /// Returns a claim's value, or the elements of its list, as text. Returns none for any other shape.
 fn values<'a>(json: &'a str, path: &str) -> Vec<Cow<'a, str>> {
-    let (mut r, mut values) = (Reader::new(find(json, path).unwrap_or_default().as_bytes()), Vec::new());
+    let mut r = Reader::new(find(json, path).unwrap_or_default().as_bytes());
+    let mut values = Vec::new();
     let mut read = |r: &mut Reader<'a>| r.text().map(|text| values.push(text));
     let parsed = if r.at_list() { r.list(read) } else { read(&mut r) };
     parsed.map(|()| values).unwrap_or_default()
@@ -157,7 +159,8 @@ pub struct Grants {
 
 impl Grants {
     pub fn parse(json: &str) -> Result<Self, String> {
-        let (mut grants, mut is_valid) = (OrdMap::<_, Actions>::new(), true);
+        let mut grants = OrdMap::<_, Actions>::new();
+        let mut is_valid = true;
         let parsed = Reader::new(json.as_bytes()).object(|r, key| {
             is_valid &= key == "read" || key == "write";
             let actions = if key == "read" { Actions::SUB.or(Actions::GET) } else { Actions::PUB };

@@ -196,7 +196,8 @@ pub fn credentials(text: &str) -> Result<Option<Credentials>, String> {
     if text.is_empty() {
         return Ok(None);
     }
-    let (mut name, mut secret) = (String::new(), String::new());
+    let mut name = String::new();
+    let mut secret = String::new();
     let parsed = Reader::new(text.as_bytes()).object(|r, key| match &*key {
         "username" | "accessKey" => r.string().map(|text| name = text),
         "password" | "secretKey" => r.string().map(|text| secret = text),

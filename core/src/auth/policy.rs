@@ -199,7 +199,8 @@ impl Policies {
     /// Adds the entries in a `{"policies":[..]}` body. Each replaces an existing entry with the same resource and
     /// policy type. On an error, nothing changes.
     pub fn merge_json(&mut self, body: &[u8]) -> Result<(), Refusal> {
-        let (mut new, mut status) = (Vec::new(), Ok(()));
+        let mut new = Vec::new();
+        let mut status = Ok(());
         let parsed = Reader::new(body).object(|r, key| match &*key {
             "policies" => read_policies(r, &mut new, &mut status),
             _ => r.skip(),
@@ -270,7 +271,9 @@ impl Policies {
 
     /// Parses the `policies` JSON field that [`Self::write`] produces.
     pub fn restore(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        let (mut entries, mut status, mut policies) = (Vec::new(), Ok(()), Self::default());
+        let mut entries = Vec::new();
+        let mut status = Ok(());
+        let mut policies = Self::default();
         read_policies(r, &mut entries, &mut status)?;
         if entries.is_empty() || status.is_ok() && policies.add(entries).is_ok() {
             return Ok(policies);
@@ -296,7 +299,8 @@ fn read_policies(
     status: &mut Result<(), Refusal>,
 ) -> Result<(), WireError> {
     r.list(|r| {
-        let (mut kind, first) = (String::new(), out.len());
+        let mut kind = String::new();
+        let first = out.len();
         r.object(|r, key| match &*key {
             "policyType" => r.string().map(|text| kind = text),
             "entries" => r.list(|r| {
@@ -321,8 +325,10 @@ fn read_policies(
 }
 
 fn read_entry(r: &mut Reader<'_>) -> Result<Result<PolicyEntry, Refusal>, WireError> {
-    let (mut resource, mut decision) = (String::new(), String::new());
-    let (mut actions, mut sources) = (Ok(Actions::default()), Ok(Vec::new()));
+    let mut resource = String::new();
+    let mut decision = String::new();
+    let mut actions = Ok(Actions::default());
+    let mut sources = Ok(Vec::new());
     r.object(|r, key| match &*key {
         "resource" => r.string().map(|text| resource = text),
         "decision" => r.string().map(|text| decision = text),

@@ -30,7 +30,8 @@ pub(super) fn check_send(send: &SendMessage<'_>, cluster: &str, require: &mut Re
     let is_lite = check_light_queues(send.topic, send.properties, require)?;
     let mut needs_topic = !is_lite;
     if send.batch {
-        let (mut count, mut lite_count) = (0, 0);
+        let mut count = 0;
+        let mut lite_count = 0;
         for text in batch_properties(send) {
             count += 1;
             lite_count += usize::from(check_light_queues(send.topic, text, require)?);

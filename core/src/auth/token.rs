@@ -101,7 +101,8 @@ impl Token {
     /// Returns the response to the `Authenticate` request that presented this token.
     pub fn response<L>(&self, now: Unix) -> Reply<L> {
         let fields = [("expiresInMs", self.remaining_ms(now).to_string()), ("subject", self.subject.name.to_string())];
-        let (body, slices) = (Vec::new(), Vec::new());
+        let body = Vec::new();
+        let slices = Vec::new();
         Reply::Generic(GenericResponse { code: Code::SUCCESS, fields: fields.into(), body, slices })
     }
 }

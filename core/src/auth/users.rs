@@ -106,7 +106,8 @@ impl UserSpec {
             }
             user.secret = Secret::new(self.password);
         }
-        (user.is_super, user.enabled) = (is_super.unwrap_or(user.is_super), enabled.unwrap_or(user.enabled));
+        user.is_super = is_super.unwrap_or(user.is_super);
+        user.enabled = enabled.unwrap_or(user.enabled);
         Ok(())
     }
 }
@@ -118,7 +119,8 @@ impl Users {
         Reader::new(file).object(|r, key| match &*key {
             "users" => r.list(|r| {
                 let mut spec = UserSpec::read(r)?;
-                let (name, policies) = (core::mem::take(&mut spec.name), core::mem::take(&mut spec.policies));
+                let name = core::mem::take(&mut spec.name);
+                let policies = core::mem::take(&mut spec.policies);
                 let mut user = User { policies, disconnects: core::mem::take(&mut spec.disconnects), ..User::new("") };
                 let bad = WireError::Malformed { item: "user table", at: 0 };
                 if !is_valid_username(&name) || spec.password.is_empty() || users.0.len() >= MAX_USERS {
@@ -166,7 +168,8 @@ impl Users {
 
     /// Returns `user` with the lockouts of `by`: its deletion, its disabling and its disconnected subjects.
     pub fn restrict(user: Option<&Text>, by: Option<&Text>) -> Option<Text> {
-        let (mut users, (_, by)) = (Self::from_value(user), Self::from_value(by).0.pop()?);
+        let mut users = Self::from_value(user);
+        let (_, by) = Self::from_value(by).0.pop()?;
         let user = Arc::make_mut(&mut users.0.first_mut()?.1);
         user.enabled &= by.enabled;
         for (subject, at) in &by.disconnects {

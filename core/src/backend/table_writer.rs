@@ -140,8 +140,9 @@ impl TableWriter {
     /// `after`. The table's next save is due in `interval_ms`.
     pub fn submit(&mut self, now: Instant, table: Table, after: LogPos, snapshot: Vec<u8>, interval_ms: u64) {
         let slot = &mut self.slots[table as usize];
-        (slot.submitted, slot.due_at, slot.snapshot) =
-            (slot.version, now.plus_ms(interval_ms), Some((after, snapshot)));
+        slot.submitted = slot.version;
+        slot.due_at = now.plus_ms(interval_ms);
+        slot.snapshot = Some((after, snapshot));
     }
 
     /// Returns a request to write the next pending snapshot of a metadata table. A snapshot is written only after
@@ -212,7 +213,8 @@ mod tests {
 
     #[test]
     fn save_now_overrides_the_interval() {
-        let (mut writer, now) = (TableWriter::default(), Instant(0));
+        let mut writer = TableWriter::default();
+        let now = Instant(0);
         writer.mark_changed(T);
         writer.submit(now, T, LogPos(0), b"1".into(), 5000);
         assert!(writer.poll(LogPos(0)).is_some());
@@ -228,8 +230,9 @@ mod tests {
 
     #[test]
     fn saves_are_rate_limited_and_release_their_waiters() {
-        let (mut writer, at, call) =
-            (TableWriter::default(), |ms| Instant(0).plus_ms(ms), |id| Call::new(ConnId(id), 1));
+        let mut writer = TableWriter::default();
+        let at = |ms| Instant(0).plus_ms(ms);
+        let call = |id| Call::new(ConnId(id), 1);
         assert!(!writer.wait(T, call(1)) && writer.is_clean() && writer.deadline(false).is_none());
         writer.mark_changed(T);
         assert!(writer.wait(T, call(1)));

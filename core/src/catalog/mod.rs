@@ -104,14 +104,17 @@ impl Catalog {
 
     /// Returns the first rows after `version`, and the version after which more follow.
     pub fn page(&self, version: i64, with_users: bool) -> (Vec<Arc<Row>>, Option<i64>) {
-        let (mut rows, mut bytes, mut last) = (Vec::new(), 0, version);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+        let mut last = version;
         for (next, kind, name) in self.by_version.range((version.saturating_add(1), Kind::Broker, String::new())..) {
             // Two owners can have used the same version, so a page ends only between versions.
             if bytes >= PAGE_BYTES && *next > last {
                 return (rows, Some(last));
             }
             if let Some(row) = self.get(*kind, name).filter(|_| with_users || *kind != Kind::User) {
-                (bytes, last) = (bytes + row_bytes(row), *next);
+                bytes += row_bytes(row);
+                last = *next;
                 rows.push(Arc::clone(row));
             }
         }
@@ -140,7 +143,8 @@ impl Catalog {
 
     /// Returns whether [`Self::merge`] would take `row`.
     pub fn accepts(&self, row: &Row) -> bool {
-        let (old, bytes) = (self.get(row.kind, &row.name), row_bytes(row));
+        let old = self.get(row.kind, &row.name);
+        let bytes = row_bytes(row);
         let fits = bytes <= MAX_ROW_BYTES && self.bytes + bytes <= MAX_BYTES + old.map_or(0, |old| row_bytes(old));
         fits && old.map_or(!self.is_expired(row), |old| rank(row) > rank(old))
     }

@@ -106,7 +106,8 @@ impl Catalog {
 
     /// Returns the row that results from `draft`, with the next version.
     pub fn finish(&self, mut draft: Draft, now: Unix) -> Arc<Row> {
-        let (old, kind) = (Arc::clone(&draft.old), draft.old.kind);
+        let old = Arc::clone(&draft.old);
+        let kind = draft.old.kind;
         if kind != Kind::Broker {
             draft.values.retain(|broker, _| self.brokers().any(|name| name == broker));
             draft.definition = self.agreed_definition(&draft).cloned();
@@ -118,7 +119,8 @@ impl Catalog {
             let inherits = value == definition;
             Entry { broker, report, inherits, value: value.filter(|_| !inherits) }
         });
-        let (entries, version) = (entries.collect(), self.version().saturating_add(1));
+        let entries = entries.collect();
+        let version = self.version().saturating_add(1);
         let mut row = Row { name: old.name.clone(), version, definition, entries, ..*old };
         let at = now.0.max(old.written_at.max(old.deleted_at).saturating_add(1));
         if is_cluster_wide {

@@ -514,7 +514,8 @@ impl BrokerConfig {
     /// Checks that `maxLogBytes` allows two segments of `segment` bytes: the newest segment, which retention never
     /// deletes, and the next one. `is_new` is whether the store has yet to be created.
     pub fn check_log_cap(&self, segment: u64, is_new: bool) -> Result<(), String> {
-        let (cap, min_mib) = (self.max_log_bytes, (2 * segment).div_ceil(1 << 20));
+        let cap = self.max_log_bytes;
+        let min_mib = (2 * segment).div_ceil(1 << 20);
         if cap == 0 || cap >= 2 * segment {
             return Ok(());
         }

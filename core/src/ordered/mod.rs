@@ -129,7 +129,8 @@ impl<K, V> OrdMap<K, V> {
             let tail = self.chunks[chunk].split_off(middle);
             self.chunks.insert(chunk + 1, tail);
             if index >= middle {
-                (chunk, index) = (chunk + 1, index - middle);
+                chunk += 1;
+                index -= middle;
             }
         }
         self.len += 1;
@@ -171,14 +172,16 @@ impl<K: Ord, V> OrdMap<K, V> {
         K: Borrow<Q>,
     {
         let precedes = |entry: &(K, V)| (entry.0.borrow().cmp(key) as i8) < i8::from(after);
-        let (mut low, mut high) = (0, self.chunks.len().saturating_sub(1));
+        let mut low = 0;
+        let mut high = self.chunks.len().saturating_sub(1);
         while low < high {
             let middle = usize::midpoint(low, high);
             if self.chunks[middle].last().is_some_and(precedes) { low = middle + 1 } else { high = middle }
         }
         let Some(entries) = self.chunks.get(low) else { return (0, 0) };
         let chunk = low;
-        (low, high) = (0, entries.len());
+        low = 0;
+        high = entries.len();
         while low < high {
             let middle = usize::midpoint(low, high);
             if precedes(&entries[middle]) { low = middle + 1 } else { high = middle }

@@ -25,9 +25,11 @@ fn bound(key: u16) -> Bound<u16> {
 proptest! {
     #[test]
     fn map_matches_btree_map(steps in proptest::collection::vec((0_u8..16, 0_u16..600, 1_u16..90), 0..80)) {
-        let (mut map, mut model) = (OrdMap::<u16, Value>::new(), BTreeMap::new());
+        let mut map = OrdMap::<u16, Value>::new();
+        let mut model = BTreeMap::new();
         for (step, key, count) in steps {
-            let (keys, value) = (key..key + count, [count.into(); 16]);
+            let keys = key..key + count;
+            let value = [count.into(); 16];
             match step {
                 0..3 => keys.for_each(|key| assert_eq!(map.insert(key, value), model.insert(key, value))),
                 3..6 => keys.rev().for_each(|key| assert_eq!(map.insert(key, value), model.insert(key, value))),
@@ -45,7 +47,8 @@ proptest! {
                     model.retain(keep);
                 }
                 14 => {
-                    let (taken, rest) = (map.take_below(&(key / 2)), model.split_off(&(key / 2)));
+                    let taken = map.take_below(&(key / 2));
+                    let rest = model.split_off(&(key / 2));
                     assert_invariants(&taken);
                     assert!(taken.into_iter().eq(mem::replace(&mut model, rest)));
                 }
@@ -59,7 +62,8 @@ proptest! {
             assert_eq!((map.get(&key), map.len()), (model.get(&key), model.len()));
             assert_eq!((map.first_key_value(), map.last_key_value()), (model.first_key_value(), model.last_key_value()));
             let range = (bound(key), bound(key + count));
-            let (mut actual, mut expected) = (map.range(range), model.range(range));
+            let mut actual = map.range(range);
+            let mut expected = model.range(range);
             for _ in 0..count / 2 {
                 assert_eq!((actual.next_back(), actual.next()), (expected.next_back(), expected.next()));
             }

@@ -87,7 +87,8 @@ pub fn lz4(mut body: &[u8], max: usize) -> Result<Vec<u8>, CompressionError> {
     const UNCOMPRESSED: u32 = 1 << 31;
     let number = |rest: &mut &[u8]| Some(u32::from_le_bytes(*rest.split_off(..4)?.first_chunk()?));
     let is_intact = |rest: &mut &[u8], bytes: &[u8]| number(rest) == Some(twox_hash::XxHash32::oneshot(0, bytes));
-    let (mut plain, mut scratch) = (Vec::new(), Vec::new());
+    let mut plain = Vec::new();
+    let mut scratch = Vec::new();
     while !body.is_empty() {
         let [0x04, 0x22, 0x4d, 0x18, flags, descriptor, rest @ ..] = body else { return Err(Corrupt) };
         body = rest.get(if flags & CONTENT_SIZE == 0 { 1 } else { 9 }..).ok_or(Corrupt)?;
@@ -123,7 +124,8 @@ pub fn zstd(mut body: &[u8], max: usize) -> Result<Vec<u8>, CompressionError> {
     let mut plain = Vec::new();
     while !body.is_empty() {
         // The streaming decoder fills a whole window of up to 128 MiB before it yields output, so count blocks instead.
-        let (mut decoder, remaining) = (FrameDecoder::new(), max - plain.len());
+        let mut decoder = FrameDecoder::new();
+        let remaining = max - plain.len();
         decoder.init(&mut body).map_err(|_| Corrupt)?;
         let strategy = BlockDecodingStrategy::UptoBytes(remaining.saturating_add(1));
         let is_complete = decoder.decode_blocks(&mut body, strategy).map_err(|_| Corrupt)?;

@@ -192,8 +192,10 @@ impl<'a> Record<'a> {
         let (bytes, after) = bytes.split_at_checked(size).ok_or(RecordError::Truncated)?;
         let mut c = Cursor { rest: bytes.get(8..).unwrap_or_default() };
         let body_crc = c.i32()? as u32;
-        let (queue_id, flag) = (c.i32()?, c.i32()?);
-        let (queue_offset, position) = (c.i64()?, c.i64()?);
+        let queue_id = c.i32()?;
+        let flag = c.i32()?;
+        let queue_offset = c.i64()?;
+        let position = c.i64()?;
         let sys_flag = c.i32()?;
         let born_at = Unix(c.i64()?);
         let born_host = c.host(sys_flag & sys_flag::BORN_V6 != 0)?;
@@ -334,7 +336,8 @@ pub fn header_matches(bytes: &[u8], at: LogPos, queue_id: u32, queue_offset: u64
 /// Encodes the whole-record CRC property as ten decimal digits, least significant first.
 pub(crate) fn crc_property(checksum: u32) -> [u8; CRC_PROPERTY_LEN] {
     let mut out = *b"__CRC32#\x010000000000\x02";
-    let (digits, high) = (&mut out[CRC_NAME.len()..], (checksum / NINE_DIGITS) as u8);
+    let digits = &mut out[CRC_NAME.len()..];
+    let high = (checksum / NINE_DIGITS) as u8;
     digits[..8].copy_from_slice(&eight_digits(checksum % NINE_DIGITS).to_be_bytes());
     digits[8] += high % 10;
     digits[9] += high / 10;

@@ -150,7 +150,8 @@ pub fn get<'a>(text: &'a str, name: &str) -> Option<&'a str> {
 
 /// Returns a record's offset in the light queue `queue`, or `None` if the record is not in that queue.
 pub fn light_offset(text: &str, queue: &str) -> Option<u64> {
-    let (mut names, mut offsets) = ("", "");
+    let mut names = "";
+    let mut offsets = "";
     for (name, value) in iter(text) {
         match name {
             MULTI_DISPATCH => names = value,
@@ -272,7 +273,8 @@ impl<'a> SystemProperties<'a> {
                 items.rest = rest.get(end + 1..).unwrap_or_default();
             }
             if let Some(rest) = items.rest.strip_prefix("WAIT\u{1}true\u{2}") {
-                (system.wait, items.rest) = (true, rest);
+                system.wait = true;
+                items.rest = rest;
             }
             let Some((name, value)) = items.next() else { return system };
             match name {
@@ -289,8 +291,14 @@ impl<'a> SystemProperties<'a> {
                 MULTI_DISPATCH | MULTI_QUEUE_OFFSET | LITE_FIRST => system.has_dispatch = true,
                 SHARDING_KEY => system.ordered = true,
                 CRC32 | POP_CK | SUBJECT | LANE_ENTRY | MOVED_OFFSET => system.reserved = true,
-                TIMES => (system.has_times, system.reserved) = (true, true),
-                LANE | LANE_END => (system.has_lane, system.reserved) = (true, true),
+                TIMES => {
+                    system.has_times = true;
+                    system.reserved = true;
+                }
+                LANE | LANE_END => {
+                    system.has_lane = true;
+                    system.reserved = true;
+                }
                 _ => {}
             }
         }

@@ -34,7 +34,8 @@ fn lookup(zeros: usize, byte: u32) -> u32 {
 
 /// Returns the CRC of the 8 little-endian bytes of `word`, followed by `zeros` zero bytes.
 fn lookup_word(zeros: usize, word: u64) -> u32 {
-    let (low, high) = (word as u32, (word >> 32) as u32);
+    let low = word as u32;
+    let high = (word >> 32) as u32;
     let low = lookup(zeros + 7, low)
         ^ lookup(zeros + 6, low >> 8)
         ^ (lookup(zeros + 5, low >> 16) ^ lookup(zeros + 4, low >> 24));
@@ -94,10 +95,12 @@ fn divide(front: &[[u8; BLOCK]], last: &[[u8; BLOCK]; REMAINDER]) -> u32 {
         }
         extend(&mut quotient[start..], blocks);
     }
-    let (mut crc, mut rest) = (0, &quotient[ROUND * BLOCK..]);
+    let mut crc = 0;
+    let mut rest = &quotient[ROUND * BLOCK..];
     for block in last {
         let Some(window) = rest.first_chunk() else { break };
-        (crc, rest) = (add_block(crc, reduce(block, window)), &rest[BLOCK..]);
+        crc = add_block(crc, reduce(block, window));
+        rest = &rest[BLOCK..];
     }
     crc
 }

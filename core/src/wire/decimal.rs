@@ -51,7 +51,8 @@ fn parse_long(text: &[u8]) -> Option<i64> {
     if !super::IS_SMALL
         && let Some((first, rest)) = digits.split_first_chunk()
     {
-        (value, digits) = (parse_eight(*first)?, rest);
+        value = parse_eight(*first)?;
+        digits = rest;
     }
     for digit in digits {
         let digit = digit.wrapping_sub(b'0');

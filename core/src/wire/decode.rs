@@ -328,7 +328,9 @@ const LONG: Names = [
 fn send<'a>(frame: &Frame<'a>, names: &Names) -> Result<SendMessage<'a>, Refusal> {
     // An empty value means that the field is missing.
     let mut values: [&'a [u8]; 13] = [&[]; 13];
-    let (mut attempt, mut after, mut is_any_queue) = (None, &[][..], false);
+    let mut attempt = None;
+    let mut after = &[][..];
+    let mut is_any_queue = false;
     let mut set = |index: usize, value| {
         if let Some(slot) = values.get_mut(index) {
             *slot = value;

@@ -294,7 +294,8 @@ fn write_other_response<L: AsRef<[u8]>>(call: &Call, reply: &Reply<L>, out: &mut
 /// no format check.
 #[inline(never)]
 fn write_send_response<const BINARY: bool>(opaque: i32, sent: &SendResponse, out: &mut Vec<u8>) {
-    let (mut w, host) = (Writer::new(out, BINARY, sent.code.0, 1, opaque, None), &sent.host);
+    let mut w = Writer::new(out, BINARY, sent.code.0, 1, opaque, None);
+    let host = &sent.host;
     w.region(sent.trace_on);
     w.field("msgId", |out| match &sent.positions {
         Positions::One(at) => write_offset_id(out, host, *at),
@@ -321,7 +322,8 @@ fn write_send_response<const BINARY: bool>(opaque: i32, sent: &SendResponse, out
         // A handle is Base64, so it needs no escaping.
         w.field("recallHandle", |out| out.extend_from_slice(sent.recall_handle.as_bytes()));
     }
-    let (key, binary) = (sent.unique_key.as_bytes(), w.binary);
+    let key = sent.unique_key.as_bytes();
+    let binary = w.binary;
     if !key.is_empty() {
         w.field("transactionId", |out| if binary { out.extend_from_slice(key) } else { json::escaped_utf8(out, key) });
     }

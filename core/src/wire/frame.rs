@@ -75,7 +75,8 @@ impl Frames {
         }
         let Some((word, _)) = after.split_first_chunk::<4>() else { return Ok(0) };
         let word = u32::from_be_bytes(*word);
-        let (kind, header_len) = (word >> 24, (word & 0x00FF_FFFF) as usize);
+        let kind = word >> 24;
+        let header_len = (word & 0x00FF_FFFF) as usize;
         if header_len > MAX_HEADER {
             return Err(WireError::TooLong { item: "header", max: MAX_HEADER });
         }
@@ -85,7 +86,8 @@ impl Frames {
         if after.len() < total {
             return Ok(0);
         }
-        let (from, end) = (at + PREFIX, at + 4 + total);
+        let from = at + PREFIX;
+        let end = at + 4 + total;
         let first = self.fields.len();
         let mut header = Header {
             code: 0,

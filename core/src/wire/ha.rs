@@ -177,7 +177,9 @@ mod tests {
         let sent = [(0, &b""[..]), (0, b"abc"), (3, b"d"), (1 << 40, b"")];
         let stream: Vec<u8> = sent.iter().flat_map(|(at, bytes)| encode_log_data(LogPos(*at), bytes)).collect();
         for step in 1..=stream.len() {
-            let (mut decoder, mut buf, mut received) = (ReplicationDecoder::new(false), Vec::new(), Vec::new());
+            let mut decoder = ReplicationDecoder::new(false);
+            let mut buf = Vec::new();
+            let mut received = Vec::new();
             for part in stream.chunks(step) {
                 buf.extend_from_slice(part);
                 let used = decoder.split(&buf).expect("valid stream");

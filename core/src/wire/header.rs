@@ -155,11 +155,13 @@ impl<'b, 'f> HeaderScanner<'b, 'f> {
         header.fields = self.span(fields, end)?;
         // Validate the fields without storing their positions. Most requests are decoded only once, so parsing the
         // fields a second time is cheaper than storing them.
-        let (mut rest, mut count) = (header.fields.slice(self.buf), 0);
+        let mut rest = header.fields.slice(self.buf);
+        let mut count = 0;
         while !super::IS_SMALL
             && let Some((_, _, next)) = short_field(rest)
         {
-            (rest, count) = (next, count + 1);
+            rest = next;
+            count += 1;
         }
         while !rest.is_empty() {
             (_, _, rest) = field(rest)?;
@@ -350,7 +352,8 @@ impl<'b, 'f> HeaderScanner<'b, 'f> {
 
     #[inline]
     fn number(&mut self) -> Option<i32> {
-        let (mut at, mut number) = (self.at, 0i32);
+        let mut at = self.at;
+        let mut number = 0i32;
         while let Some(digit @ b'0'..=b'9') = self.buf.get(at) {
             // Nine digits cannot overflow. Longer numbers take the slow path.
             if at - self.at == 9 {
@@ -528,7 +531,8 @@ pub(crate) fn first_of<const A: u8, const B: u8>(buf: &[u8], mut at: usize) -> u
     const ONES: u64 = u64::MAX / 255;
     while let Some(word) = buf.get(at..at + 8).and_then(<[u8]>::first_chunk) {
         let word = u64::from_le_bytes(*word);
-        let (a, b) = (word ^ (ONES * A as u64), word ^ (ONES * B as u64));
+        let a = word ^ (ONES * A as u64);
+        let b = word ^ (ONES * B as u64);
         // Set the high bit of each byte that is zero in `a` or `b`, which marks a match. A borrow in the subtraction
         // can also mark other bytes, but only after the first real match. The lowest set bit is therefore correct.
         let hit = ((a.wrapping_sub(ONES) & !a) | (b.wrapping_sub(ONES) & !b)) & (ONES << 7);

@@ -48,7 +48,8 @@ pub fn write_offset_id(out: &mut Vec<u8>, host: &SocketAddr, at: LogPos) {
 
 /// The two hex digits of each byte.
 static HEX_PAIRS: [[u8; 2]; 256] = {
-    let (mut pairs, mut byte) = ([[0; 2]; 256], 0);
+    let mut pairs = [[0; 2]; 256];
+    let mut byte = 0;
     while byte < pairs.len() {
         pairs[byte] = [b"0123456789ABCDEF"[byte / 16], b"0123456789ABCDEF"[byte % 16]];
         byte += 1;
@@ -72,7 +73,8 @@ pub fn parse_offset_id(text: &str) -> Option<(SocketAddr, LogPos)> {
         return None;
     }
     for (slot, pair) in bytes.iter_mut().zip(digits.as_chunks::<2>().0) {
-        let (high, low) = (char::from(pair[0]).to_digit(16)?, char::from(pair[1]).to_digit(16)?);
+        let high = char::from(pair[0]).to_digit(16)?;
+        let low = char::from(pair[1]).to_digit(16)?;
         *slot = (high << 4 | low) as u8;
     }
     let (ip, rest) = if digits.len() == 32 {
@@ -110,7 +112,9 @@ pub(super) fn encode_base64(bytes: &[u8], last: [u8; 2], out: &mut [u8]) {
 
 /// Decodes standard or URL-safe Base64, with or without padding. Returns `None` for invalid input.
 pub fn from_base64(text: &str) -> Option<Vec<u8>> {
-    let (mut out, mut buffer, mut bits) = (Vec::with_capacity(text.len() / 4 * 3), 0_u32, 0);
+    let mut out = Vec::with_capacity(text.len() / 4 * 3);
+    let mut buffer = 0_u32;
+    let mut bits = 0;
     for byte in text.trim_end_matches('=').bytes() {
         let value = match byte {
             b'A'..=b'Z' => byte - b'A',
@@ -120,7 +124,8 @@ pub fn from_base64(text: &str) -> Option<Vec<u8>> {
             b'/' | b'_' => 63,
             _ => return None,
         };
-        (buffer, bits) = (buffer << 6 | u32::from(value), bits + 6);
+        buffer = buffer << 6 | u32::from(value);
+        bits += 6;
         if bits >= 8 {
             bits -= 8;
             out.push((buffer >> bits) as u8);

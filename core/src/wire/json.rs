@@ -323,7 +323,8 @@ pub(super) fn escaped_utf8(out: &mut Vec<u8>, bytes: &[u8]) {
         from = at + 1;
         if short == 0 {
             const HEX: &[u8; 16] = b"0123456789abcdef";
-            let (high, low) = (HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 15)]);
+            let high = HEX[usize::from(byte >> 4)];
+            let low = HEX[usize::from(byte & 15)];
             out.extend_from_slice(&[b'\\', b'u', b'0', b'0', high, low]);
         } else {
             out.extend_from_slice(&[b'\\', short]);

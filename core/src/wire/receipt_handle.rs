@@ -32,7 +32,8 @@ impl<'a> Handle<'a> {
     /// Returns the handle of a message that `broker` has delivered without renewal.
     pub fn new(broker: &'a str, message: &'a DeliveredMessage, popped_at: Unix, invisible_ms: i64) -> Self {
         let DeliveredMessage { queue_id, offset, is_retry_topic, attempt, .. } = *message;
-        let (lite, visible_at) = (message.lite.as_deref(), popped_at + invisible_ms);
+        let lite = message.lite.as_deref();
+        let visible_at = popped_at + invisible_ms;
         Self { broker, queue_id, offset, is_retry_topic, lite, popped_at, visible_at, attempt, is_renewed: false }
     }
 
@@ -94,7 +95,9 @@ impl fmt::Display for Handle<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { broker, queue_id, offset, attempt, .. } = self;
         let flags = u8::from(self.is_retry_topic) * RETRY_TOPIC + u8::from(self.is_renewed) * RENEWED;
-        let (popped_at, visible_at, lite) = (self.popped_at.0, self.visible_at.0, self.lite.unwrap_or_default());
+        let popped_at = self.popped_at.0;
+        let visible_at = self.visible_at.0;
+        let lite = self.lite.unwrap_or_default();
         write!(f, "1 {flags} {queue_id} {offset} {popped_at} {visible_at} {attempt} {lite} {broker}")
     }
 }

@@ -160,7 +160,8 @@ impl Credentials {
             *length = (u32::from_be_bytes(*length) + added).to_be_bytes();
         }
         // `Frames::split` unescapes the fields in place, so compute the signature from a copy of the frame.
-        let (mut copy, mut frames) = (signed.clone(), Frames::new());
+        let mut copy = signed.clone();
+        let mut frames = Frames::new();
         frames.split(&mut copy, usize::MAX).ok()?;
         signed.get_mut(placeholder)?.copy_from_slice(&self.secret.sign(&frames.get(0, &copy)?)?);
         *frame = signed;

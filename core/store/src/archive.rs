@@ -393,7 +393,8 @@ fn decode_section(header: ArchiveHeader, next_log_pos: &mut LogPos, bytes: &[u8]
             let (topic, rest) = take_name(content).ok_or(invalid.clone())?;
             let (queue_id, rest) = rest.split_first_chunk().ok_or(invalid.clone())?;
             let (from, units) = rest.split_first_chunk().ok_or(invalid.clone())?;
-            let (queue_id, from) = (u32::from_be_bytes(*queue_id), u64::from_be_bytes(*from));
+            let queue_id = u32::from_be_bytes(*queue_id);
+            let from = u64::from_be_bytes(*from);
             if !is_valid_topic(topic)
                 || queue_id >= MAX_QUEUES
                 || from > super::recovery::MAX_OFFSET
@@ -508,7 +509,8 @@ mod tests {
     }
 
     fn read(file: &[u8], chunk: usize) -> Result<Vec<Section>, ArchiveError> {
-        let (mut reader, mut sections) = (Reader::new(), Vec::new());
+        let mut reader = Reader::new();
+        let mut sections = Vec::new();
         for chunk in file.chunks(chunk) {
             reader.push(chunk);
             while let Some(section) = reader.next_section()? {
@@ -623,7 +625,8 @@ mod tests {
             (false, Table::Catalog, 3),
             (true, Table::Settings, 4),
         ] {
-            let (header, mut reader) = (ArchiveHeader { light, ..HEADER }, Reader::default());
+            let header = ArchiveHeader { light, ..HEADER };
+            let mut reader = Reader::default();
             let (_, bytes) = Writer::new(&header, &[(table, Vec::new())]);
             reader.push(&bytes);
             assert_eq!((bytes[11], reader.next_section(), reader.header()), (version, Ok(None), Some(header)));

@@ -165,14 +165,18 @@ impl Chunks {
     /// Small chunks accumulate because a write cannot extend the newest chunk while a reader holds a reference to it.
     fn merge_small(&mut self, last: LogPos) -> ChunkEdit {
         let mut first = last;
-        let (mut next, mut count, mut total) = (None, 0, 0);
+        let mut next = None;
+        let mut count = 0;
+        let mut total = 0;
         for (at, slot) in self.slots.range(..=last).rev() {
             let adjoins = next.is_none_or(|next| at.plus(slot.len) == next);
             if !adjoins || slot.len >= LARGE_WRITE as u64 || slot.bytes.is_none() || !slot.verified {
                 break;
             }
-            (first, next) = (*at, Some(*at));
-            (count, total) = (count + 1, total + slot.len as usize);
+            first = *at;
+            next = Some(*at);
+            count += 1;
+            total += slot.len as usize;
         }
         if count < 2 || (count < MERGE_COUNT && total < MERGE_BYTES) {
             return ChunkEdit { put: last, deleted: Vec::new() };
@@ -298,7 +302,8 @@ impl Chunks {
         let Some((at, last)) = self.slots.iter_mut().next_back().filter(|(at, last)| at.plus(last.len) > to) else {
             return (None, deleted);
         };
-        (last.len, last.padding) = (to.0 - at.0, 0);
+        last.len = to.0 - at.0;
+        last.padding = 0;
         // The backend must shorten the stored copy of a chunk that is not in memory.
         let shorter = last.bytes.as_mut().map(|bytes| {
             let prefix = bytes[..last.len as usize].to_vec();

@@ -161,11 +161,15 @@ impl CommitLog {
 
     /// Resets the end and the watermarks after the backend has truncated the log to `to`. The log must be idle.
     pub fn on_truncated(&mut self, to: LogPos) {
-        (self.end, self.written, self.flushed) = (to, to, to);
+        self.end = to;
+        self.written = to;
+        self.flushed = to;
     }
 
     fn filling(&mut self) -> &mut Batch {
-        let (at, spares, len) = (self.end, &mut self.spares, self.last_len.min(MAX_SPARE_BYTES));
+        let at = self.end;
+        let spares = &mut self.spares;
+        let len = self.last_len.min(MAX_SPARE_BYTES);
         self.filling.get_or_insert_with(|| {
             let bytes = spares.pop().unwrap_or_else(|| Vec::with_capacity(len));
             Batch { at, bytes }

@@ -93,7 +93,8 @@ struct TestLog {
 
 impl TestLog {
     fn new() -> Self {
-        let (log, queues) = (CommitLog::new(SEGMENT, LogPos(0)), ConsumeQueues::new(true));
+        let log = CommitLog::new(SEGMENT, LogPos(0));
+        let queues = ConsumeQueues::new(true);
         Self { log, queues, rng: Rng(1), records: Vec::new() }
     }
 
@@ -161,7 +162,8 @@ impl TestLog {
 
     /// Returns the checkpoint for a fully flushed and saved store.
     fn checkpoint(&self) -> Checkpoint {
-        let (end, digest) = (self.log.end(), self.queues.digest());
+        let end = self.log.end();
+        let digest = self.queues.digest();
         Checkpoint { flushed: end, queues: end, digest, ..Checkpoint::default() }
     }
 
@@ -330,7 +332,8 @@ fn truncated_records_are_replaced_by_new_appends(backend: &mut impl Backend) {
     writer.flush(backend);
     // Truncate within one segment, then across several.
     for retained in [990, 100] {
-        let (from, (to, deleted)) = (writer.log.end(), writer.records[retained].clone());
+        let from = writer.log.end();
+        let (to, deleted) = writer.records[retained].clone();
         execute(backend, StoreRequest::Truncate { from, to }).expect("truncate log");
         assert!(
             !matches!(backend.store().read(to, deleted.len()), ReadResult::Ready(slice) if slice.as_ref() == deleted)
@@ -416,7 +419,8 @@ fn delete_segments_removes_only_older_data(backend: &mut impl Backend) {
 
 /// Returns the log positions of the messages with `key`, and asserts that the index has reached `log_end`.
 fn lookup(backend: &mut impl Backend, key: &str, log_end: LogPos) -> Vec<LogPos> {
-    let (start, end) = (Unix(0), Unix(i64::MAX));
+    let start = Unix(0);
+    let end = Unix(i64::MAX);
     let miss =
         CacheMiss::Index { topic: "Conformance".into(), key: key.into(), start, end, max: 10, catch_up_to: log_end };
     let result = IndexResult::decode(&load(backend, miss));

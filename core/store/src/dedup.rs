@@ -89,10 +89,12 @@ impl DedupWindow {
     /// Makes all entries visible to [`Self::find`].
     pub fn link(&mut self) {
         if self.slots.len() < self.entries.len() {
-            (self.slots, self.linked) = (vec![self.first.wrapping_sub(1); self.entries.len().next_power_of_two()], 0);
+            self.slots = vec![self.first.wrapping_sub(1); self.entries.len().next_power_of_two()];
+            self.linked = 0;
         }
         for index in self.linked..self.entries.len() {
-            let (slot, number) = (self.slot(self.entries[index].fingerprint), self.first.wrapping_add(index as u32));
+            let slot = self.slot(self.entries[index].fingerprint);
+            let number = self.first.wrapping_add(index as u32);
             self.entries[index].previous = core::mem::replace(&mut self.slots[slot], number);
         }
         self.linked = self.entries.len();
@@ -153,7 +155,8 @@ impl DedupWindow {
 
     fn remove_first(&mut self) {
         self.entries.pop_front();
-        (self.first, self.linked) = (self.first.wrapping_add(1), self.linked.saturating_sub(1));
+        self.first = self.first.wrapping_add(1);
+        self.linked = self.linked.saturating_sub(1);
     }
 
     /// Encodes the entries whose records start in `range`, for a backend that is slow to read its log.
@@ -194,7 +197,9 @@ mod tests {
 
     #[test]
     fn encoded_range_restores_its_entries() {
-        let (mut window, mut restored, mut bytes) = (DedupWindow::default(), DedupWindow::default(), Vec::new());
+        let mut window = DedupWindow::default();
+        let mut restored = DedupWindow::default();
+        let mut bytes = Vec::new();
         (1..4).for_each(|n| window.add(-n, LogPos(n as u64), Unix(7000)));
         window.encode(LogPos(2)..LogPos(3), &mut bytes);
         assert_eq!(bytes, [-2_i64, 2, 7].map(i64::to_be_bytes).as_flattened());
@@ -206,7 +211,8 @@ mod tests {
 
     #[test]
     fn window_is_bounded_by_count_time_and_the_end_of_the_log() {
-        let (mut window, max) = (DedupWindow { first: u32::MAX - 5, ..DedupWindow::default() }, MAX_ENTRIES as u64);
+        let mut window = DedupWindow { first: u32::MAX - 5, ..DedupWindow::default() };
+        let max = MAX_ENTRIES as u64;
         for n in 0..max + 10 {
             window.add(fingerprint(n).0, LogPos(n), Unix(n as i64));
             if n % 1000 == 0 {

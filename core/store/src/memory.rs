@@ -120,7 +120,8 @@ impl MemoryStore {
             }
             StoreRequest::DeleteSegments { new_start: target, queues } => {
                 let min_offset = |queue: crate::QueueToTrim| {
-                    let (topic, queue_id) = (queue.topic, queue.queue_id);
+                    let topic = queue.topic;
+                    let queue_id = queue.queue_id;
                     first_retained(queue.units, target, |from, count| {
                         self.load(&CacheMiss::Units { topic: topic.clone(), queue_id, from, count, checksum: None })
                     })
@@ -163,7 +164,8 @@ impl MemoryStore {
                 Ok(copy_range(LogPos(*at), *len, [(LogPos(self.light.0), &self.light.1[..])]))
             }
             CacheMiss::Light(LightLoad::Seek(seek)) => {
-                let (mut walk, (start, bytes)) = (Walk::new(seek), &*self.light);
+                let mut walk = Walk::new(seek);
+                let (start, bytes) = &*self.light;
                 while let Some(at) = walk.next_block() {
                     let block = at.checked_sub(*start).and_then(|skip| bytes.get(skip as usize..));
                     if !block.is_some_and(|block| walk.handle_block(block)) {
@@ -194,7 +196,8 @@ impl MemoryStore {
 
     /// Returns whether `pending.keys` equals the index keys of the log's messages from `pending.from` up to `target`.
     fn matches_log(&self, pending: &PendingKeys, target: LogPos) -> bool {
-        let (mut keys, range) = (Vec::new(), pending.from.max(self.chunks.start())..target);
+        let mut keys = Vec::new();
+        let range = pending.from.max(self.chunks.start())..target;
         let chunks: Vec<_> =
             self.chunks.newest_first().take_while(|(at, chunk)| at.plus(chunk.len() as u64) > range.start).collect();
         for (at, chunk) in chunks.into_iter().rev() {

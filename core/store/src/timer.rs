@@ -167,7 +167,8 @@ impl Slot {
     /// Decodes a slot and its time. Returns `None` for an empty slot.
     pub fn decode(bytes: &[u8]) -> Option<(i64, Self)> {
         let time = long(bytes, 0).checked_mul(PRECISION_MS).filter(|time| *time > 0)?;
-        let (first, last) = (u64::try_from(long(bytes, 8)).ok()?, u64::try_from(long(bytes, 16)).ok()?);
+        let first = u64::try_from(long(bytes, 8)).ok()?;
+        let last = u64::try_from(long(bytes, 16)).ok()?;
         Some((time, Self { first, last, count: int(bytes, 24) }))
     }
 
@@ -350,7 +351,8 @@ mod tests {
     use super::*;
 
     fn unit() -> TimerLogUnit {
-        let (base_time_ms, at) = (1_700_000_000_000, LogPos(1 << 30));
+        let base_time_ms = 1_700_000_000_000;
+        let at = LogPos(1 << 30);
         TimerLogUnit {
             prev: None,
             magic: DEFAULT,

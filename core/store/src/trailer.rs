@@ -124,7 +124,8 @@ mod tests {
             let mut log = log.clone();
             log[start..start + bytes.len()].copy_from_slice(bytes);
             for window in 33..=300 {
-                let (mut scan, mut from) = (TailScan::default(), 0);
+                let mut scan = TailScan::default();
+                let mut from = 0;
                 while from < log.len() {
                     let to = log.len().min(from + window);
                     from += scan.search(&log[from..to], at.plus(from as u64), to == log.len());

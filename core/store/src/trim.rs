@@ -24,7 +24,8 @@ pub fn first_retained<E>(
     let mut middle = low;
     while low < high {
         // A gap entry (an offset without a message) has no log position, so use the next entry that has one.
-        let (mut next, mut retained) = (middle, None);
+        let mut next = middle;
+        let mut retained = None;
         let mut count = 1;
         while retained.is_none() && next < high {
             let bytes = read(next, count.min(high - next) as usize)?;

@@ -43,7 +43,8 @@ pub fn encode_reply<L: AsRef<[u8]>>(call: &Call, reply: &Reply<L>) -> Vec<u8> {
 
 /// Parses `bytes`, which must be one complete frame, and passes the frame to `inspect`.
 pub fn with_frame<T>(bytes: &[u8], inspect: impl FnOnce(Frame<'_>) -> T) -> T {
-    let (mut frames, mut buffer) = (Frames::new(), bytes.to_vec());
+    let mut frames = Frames::new();
+    let mut buffer = bytes.to_vec();
     assert_eq!(frames.split(&mut buffer, MAX_FRAME), Ok(bytes.len()));
     inspect(frames.get(0, &buffer).expect("one frame"))
 }

@@ -10,7 +10,8 @@ use crate::tls::certificate;
 
 /// Returns each problem as `cause; remedy`.
 pub(super) fn problems(config: &BrokerConfig) -> Vec<String> {
-    let (server, client) = (&config.tls, &config.tls_client);
+    let server = &config.tls;
+    let client = &config.tls_client;
     let tls_problem = match () {
         () if !client.is_enabled() => None,
         () if server.mode == TlsMode::Disabled => {

@@ -58,8 +58,10 @@ pub(super) fn start(
     args: &ServeArgs,
     assets: Assets,
 ) -> String {
-    let (broker, bound) = (&running.broker, listener.address());
-    let (config, acl) = (broker.engine.read(|broker| broker.config().clone()), Arc::clone(broker.router.acl()));
+    let broker = &running.broker;
+    let bound = listener.address();
+    let config = broker.engine.read(|broker| broker.config().clone());
+    let acl = Arc::clone(broker.router.acl());
     let router = HttpRouter::new(true, token.into(), vec![bound], &args.origin).for_gateway();
     let router = Arc::new(router.with_acl(&acl).with_assets(assets));
     let address = Some(running.front_door.clone());
@@ -74,10 +76,12 @@ pub(super) fn start(
     let listener = listener
         .with_topics(Topics::FrontDoor(Arc::clone(&door)))
         .with_grpc(Grpc::FrontDoor(Arc::clone(&door), Arc::clone(&acl)));
-    let (health, engine) = (Arc::new(Health::default()), Arc::clone(&broker.engine));
+    let health = Arc::new(Health::default());
+    let engine = Arc::clone(&broker.engine);
     tokio::spawn(Arc::clone(&health).watch(Arc::clone(&door), move || engine.read(Broker::is_registered)));
     let remoting = move |accepted| forward::remoting::serve(Arc::clone(&door), Arc::clone(&acl), accepted).boxed();
-    let (budgets, server) = (Budgets::new(config.max_connections), Box::new(health));
+    let budgets = Budgets::new(config.max_connections);
+    let server = Box::new(health);
     tokio::spawn(listener.serve_with(budgets, router, server, Box::new(remoting)));
     connect_address(bound).to_string()
 }

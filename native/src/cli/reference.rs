@@ -110,7 +110,8 @@ fn settings_tables<C: Clone>(
     assert!(bounds[0] == 0 && bounds.is_sorted(), "the sections must start at the first setting, and be in order");
     let mut text = String::new();
     for ((title, _), range) in sections.iter().zip(bounds.windows(2)) {
-        let (mut rows, mut shared) = (String::new(), Vec::new());
+        let mut rows = String::new();
+        let mut shared = Vec::new();
         for setting in &settings[range[0]..range[1]] {
             if broker_default(setting.key) == Some((setting.get)(defaults)) {
                 shared.push(format!("`{}`", setting.key));

@@ -24,7 +24,8 @@ fn golden() -> [&'static [u8]; 4] {
 }
 
 fn config(secret: &str, jwks: &str) -> TokenConfig {
-    let (secret, issuer) = (token_secret(secret).expect("a valid secret"), "https://id.example".into());
+    let secret = token_secret(secret).expect("a valid secret");
+    let issuer = "https://id.example".into();
     TokenConfig { secret, jwks: jwks.into(), issuer, audience: "mq".into(), ..TokenConfig::default() }
 }
 
@@ -69,7 +70,9 @@ fn tokens_of_another_implementation_are_accepted() {
 
 #[test]
 fn forged_tokens_are_refused() {
-    let (both, keys_only, unchanged) = (verifier(SECRET, JWKS_PATH), verifier("", JWKS_PATH), json!({}));
+    let both = verifier(SECRET, JWKS_PATH);
+    let keys_only = verifier("", JWKS_PATH);
+    let unchanged = json!({});
     for algorithm in ["none", "None", "HS384", "PS256"] {
         let token = sign(&json!({ "alg": algorithm }), &unchanged, SECRET.as_bytes());
         assert_refused(&both, &token, "not a JWT that is signed");
@@ -147,7 +150,8 @@ fn a_foreign_skylark_claim_is_accepted() {
 #[test]
 fn documented_settings_admit_only_the_users_of_each_identity_provider() {
     let firebase = |provider| json!({ "sign_in_provider": provider, "tenant": "shop-a", "identities": {} });
-    let (groups, other_app) = (vec!["0c4b1e5a-7f0e-4d5b-9a43-2f6f6e1c9d11"; 200], json!({ "azp": "other" }));
+    let groups = vec!["0c4b1e5a-7f0e-4d5b-9a43-2f6f6e1c9d11"; 200];
+    let other_app = json!({ "azp": "other" });
     let auth0 = json!({ "aud": ["API_ID", "https://TENANT.auth0.com/userinfo"], "azp": "CLIENT_ID", "sub": "auth0|7" });
     let entra = json!({ "aud": "API_ID", "azp": "CLIENT_ID", "tid": "TENANT", "oid": "7", "groups": groups });
     let cognito = json!({ "aud": null, "client_id": "CLIENT_ID", "token_use": "access" });
@@ -191,7 +195,8 @@ fn claim_settings_are_unambiguous() {
     for rules in ["azp", "azp=", "=a", "a!=\"b\"", "a!=b # c", "a!=b;c=d", "a!==b", "a=b||c"] {
         assert!(required_claims(rules).is_err(), "{rules}");
     }
-    let (required_claims, subject_claims) = ("https://a.example/roles=x|y".into(), "iss, sub".into());
+    let required_claims = "https://a.example/roles=x|y".into();
+    let subject_claims = "iss, sub".into();
     let verifier =
         Verifier::new(&TokenConfig { required_claims, subject_claims, ..config(SECRET, "") }).expect("valid");
     let token = |sub| with_claims(&json!({ "https://a.example/roles": ["w", "y"], "sub": sub }));
@@ -204,7 +209,8 @@ fn subject_names_are_valid_and_distinct() {
     let name = |id: &str| subject(id).expect(id).name;
     assert_eq!(&*name("auth0|123"), "_4043445eadeeeb2a5d885af3c133f60ef57523a1");
     assert_eq!(&*name("user_1-a"), "user_1-a");
-    let (hashed, long) = (name("a@b"), "a".repeat(65));
+    let hashed = name("a@b");
+    let long = "a".repeat(65);
     let ids = ["a@b", "a|b", "a*", "*", "a/b", "a__b", "a_", "_a", "A", "a", "ü", "${sub}", &long, &hashed];
     let names: std::collections::BTreeSet<_> = ids.into_iter().map(name).collect();
     assert_eq!(names.len(), ids.len());
@@ -307,10 +313,12 @@ async fn accepts(verifier: &Verifier, token: &[u8]) -> bool {
 
 #[tokio::test]
 async fn unknown_key_reloads_at_a_bounded_rate_and_old_keys_survive_failures() {
-    let (server, elsewhere) = (KeyServer::start().await, KeyServer::start().await);
+    let server = KeyServer::start().await;
+    let elsewhere = KeyServer::start().await;
     elsewhere.respond("200 OK", JWKS);
     server.respond("200 OK", &JWKS.replace("\"ec\"", "\"old\""));
-    let (verifier, [_, known, rotated, _]) = (verifier("", &server.url), golden());
+    let verifier = verifier("", &server.url);
+    let [_, known, rotated, _] = golden();
     assert!(accepts(&verifier, known).await);
     let header = json!({ "alg": "ES256", "kid": "x", "jku": elsewhere.url, "x5u": elsewhere.url });
     let with_urls = sign(&header, &json!({}), b"key");
@@ -319,8 +327,8 @@ async fn unknown_key_reloads_at_a_bounded_rate_and_old_keys_survive_failures() {
     }
     assert_eq!(server.requests(), 1);
 
-    let (redirect, oversized) =
-        (format!("302 Found\r\nLocation: {}", elsewhere.url), " ".repeat(keys::MAX_BYTES) + JWKS);
+    let redirect = format!("302 Found\r\nLocation: {}", elsewhere.url);
+    let oversized = " ".repeat(keys::MAX_BYTES) + JWKS;
     for (status, body) in [("500 Error", JWKS), (&redirect, ""), ("200 OK", "<html>"), ("200 OK", &oversized)] {
         server.respond(status, body);
         skip_time(reload::MIN_INTERVAL).await;
@@ -356,7 +364,8 @@ async fn key_without_an_id_does_not_hide_a_new_ed25519_key() {
 async fn withdrawn_key_is_dropped_by_the_periodic_reload() {
     let server = KeyServer::start().await;
     server.respond("200 OK", JWKS);
-    let (verifier, token) = (verifier("", &server.url), golden()[1]);
+    let verifier = verifier("", &server.url);
+    let token = golden()[1];
     verifier.start_reloading();
     assert!(accepts(&verifier, token).await);
     server.respond("200 OK", r#"{"keys":[]}"#);

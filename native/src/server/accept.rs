@@ -106,7 +106,8 @@ impl Accepted {
     ) -> io::Result<Self> {
         static HANDSHAKES: Throttle = Throttle::new();
         static PROXIES: Throttle = Throttle::new();
-        let (mut bytes, mut first) = (Vec::new(), [0]);
+        let mut bytes = Vec::new();
+        let mut first = [0];
         if source.trusts(source.addrs.peer.ip())
             && let Some(client) = read_proxy_header(&mut stream, &mut bytes).await?
         {

@@ -149,7 +149,8 @@ impl Budgets {
     /// Admits a new connection, which counts as unverified until it sends a valid frame. Returns `None` if established
     /// connections fill the listener. Serve the connection with [`Reservation::until_evicted`].
     pub fn admit(self: &Arc<Self>, address: IpAddr) -> Option<Reservation> {
-        let (address, mut unverified) = (address_key(address), lock(&self.unverified));
+        let address = address_key(address);
+        let mut unverified = lock(&self.unverified);
         let id = unverified.next_id;
         if unverified.addresses.get(&address).is_some_and(|(count, _)| *count >= MAX_PER_ADDRESS) {
             unverified.evict(id, |entry| entry.address == address)?;
@@ -171,7 +172,8 @@ impl Budgets {
 
     /// Closes a subject's oldest connection if it is old enough, and returns whether it did.
     fn evict_oldest_of(&self, name: &Arc<str>) -> bool {
-        let (mut tasks, keys) = (lock(&self.subject_tasks), (Arc::clone(name), 0)..(Arc::clone(name), u64::MAX));
+        let mut tasks = lock(&self.subject_tasks);
+        let keys = (Arc::clone(name), 0)..(Arc::clone(name), u64::MAX);
         let oldest = tasks.range(keys).find(|(_, (at, _))| at.elapsed() >= REPLACEABLE_AGE).map(|(key, _)| key.clone());
         oldest.and_then(|key| tasks.remove(&key)).inspect(|(_, task)| task.abort()).is_some()
     }
@@ -225,7 +227,8 @@ impl Reservation {
             unverified.evict(u64::MAX, |entry| entry.address == address);
         }
         let (count, bytes) = unverified.addresses.entry(address).or_default();
-        (*count, *bytes) = (*count + 1, *bytes + entry.bytes);
+        *count += 1;
+        *bytes += entry.bytes;
         unverified.bytes += entry.bytes;
         unverified.entries.insert(id, Entry { address, ..entry });
     }
@@ -304,7 +307,8 @@ impl Reservation {
             return Err("the server has reached its limit of connections with tokens (maxConnections); retry later");
         }
         let (count, bytes) = subjects.entry(Arc::clone(name)).or_default();
-        (*count, *bytes) = (*count + 1, *bytes + self.reserved);
+        *count += 1;
+        *bytes += self.reserved;
         drop(subjects);
         self.release();
         budgets.token_bytes.used.fetch_add(self.reserved, Ordering::Relaxed);
@@ -436,7 +440,8 @@ mod tests {
     #[test]
     fn subject_has_its_own_connection_and_memory_limits() {
         let budgets = Arc::new(Budgets::default());
-        let (alice, bob): (Arc<str>, Arc<str>) = ("alice".into(), "bob".into());
+        let alice: Arc<str> = "alice".into();
+        let bob: Arc<str> = "bob".into();
         let [mut first, mut second, mut third] = [A, A, B].map(|address| budgets.admit(address).expect("admitted"));
         assert!(first.resize(ADDRESS_BYTES + FREE_BYTES));
         assert_eq!([first.assign_subject(&alice, 2), second.assign_subject(&alice, 2)], [Ok(()); 2]);
@@ -476,7 +481,8 @@ mod tests {
     fn ipv6_network_counts_as_one_address_sec_7() {
         let budgets = Arc::new(Budgets::default());
         let admit = |host: u16| budgets.admit(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, host).into());
-        let (mut first, mut second) = (admit(1).expect("admitted"), admit(2).expect("admitted"));
+        let mut first = admit(1).expect("admitted");
+        let mut second = admit(2).expect("admitted");
         assert!(first.resize(ADDRESS_BYTES + FREE_BYTES) && second.resize(FREE_BYTES + 1));
         assert!(is_evicted(first));
     }

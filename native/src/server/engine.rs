@@ -390,7 +390,8 @@ impl<M: ServerMachine> Engine<M> {
         caller: Option<ConnId>,
         inputs: impl FnOnce(&mut Inner<M>, Now, &mut Effects<M::LogSlice>) -> R,
     ) -> (R, CallerEffects<M::LogSlice>) {
-        let (mut inner, mut effects) = (self.lock(), Effects::default());
+        let mut inner = self.lock();
+        let mut effects = Effects::default();
         let result = inputs(&mut inner, self.clock.now(), &mut effects);
         (result, self.run_effects(caller, inner, effects))
     }
@@ -619,7 +620,8 @@ impl<M: ServerMachine> Engine<M> {
         };
         let reason = match tokio::time::timeout(DIAL_TIMEOUT, connect).await {
             Ok(Ok((stream, addrs))) => {
-                let (conn, mailbox) = (self.new_conn(), Arc::default());
+                let conn = self.new_conn();
+                let mailbox = Arc::default();
                 self.on_dialed(link, conn, addrs, &mailbox);
                 let reservation = self.budgets.admit_established();
                 let connection = Connection::new(self, stream, conn, mailbox, reservation);

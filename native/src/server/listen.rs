@@ -250,8 +250,11 @@ impl Listener {
 
     /// Accepts and serves connections until the task is dropped.
     pub async fn serve<M: ServerMachine>(self, engine: Arc<Engine<M>>, router: Arc<HttpRouter>) {
-        let (budgets, server) = (Arc::clone(engine.budgets()), Box::new(Arc::clone(&engine)));
-        let (relay, send_routes, own_router) = (self.relay.clone(), self.send_routes.clone(), Arc::clone(&router));
+        let budgets = Arc::clone(engine.budgets());
+        let server = Box::new(Arc::clone(&engine));
+        let relay = self.relay.clone();
+        let send_routes = self.send_routes.clone();
+        let own_router = Arc::clone(&router);
         let remoting = move |accepted: Accepted| match relay.clone().filter(|_| accepted.to.is_some()) {
             Some(relay) => relay.serve(accepted).boxed(),
             None => serve_remoting(&engine, &own_router, send_routes.clone(), accepted),
@@ -375,8 +378,9 @@ pub(crate) fn serve_remoting<M: ServerMachine>(
     accepted: Accepted,
 ) -> BoxFuture<'static, ()> {
     let Accepted { socket, source, reservation, bytes, websocket, .. } = accepted;
-    let (conn, mailbox, acl) =
-        (engine.new_conn(), Arc::default(), router.conn_acl(source.addrs.peer.ip(), source.is_operator));
+    let conn = engine.new_conn();
+    let mailbox = Arc::default();
+    let acl = router.conn_acl(source.addrs.peer.ip(), source.is_operator);
     engine.on_connected(conn, source.addrs, &mailbox);
     Connection::new(Arc::clone(engine), socket, conn, mailbox, reservation)
         .accepted(bytes, websocket, acl)
@@ -424,7 +428,8 @@ mod tests {
     #[tokio::test]
     async fn picked_port_stays_reserved_for_a_restart() {
         let mut listener = Listener::bind(ANY_PORT.into(), "").await.expect("a free port");
-        let (address, _reserved) = (listener.address, listener.take_reserved());
+        let address = listener.address;
+        let _reserved = listener.take_reserved();
         drop(listener);
         assert!(ReservedPort::new(address).is_err());
         Listener::bind(address, "").await.expect("the reserved port");
@@ -442,14 +447,16 @@ mod tests {
             HttpRouter::new(true, String::new(), vec![listener.address], &[]).with_assets(Assets::Dir(dir.0.clone()));
         server.runtime.spawn(listener.serve(Arc::clone(&server.engine), Arc::new(router)));
         let request = || {
-            let (mut stream, mut status_line) = (connect(&server), [0; 12]);
+            let mut stream = connect(&server);
+            let mut status_line = [0; 12];
             stream.write_all(b"GET /large HTTP/1.1\r\n\r\n").expect("writes");
             stream.read_exact(&mut status_line).expect("a response");
             (stream, String::from_utf8_lossy(&status_line).into_owned())
         };
         // The client never finishes reading the first response, so the 12 MiB file stays in the server's memory. The
         // second request needs that memory.
-        let (mut first, second) = (request(), request());
+        let mut first = request();
+        let second = request();
         assert_eq!([first.1, second.1], ["HTTP/1.1 200"; 2]);
         assert!(first.0.read_exact(&mut vec![0; 12 << 20]).is_err());
     }
@@ -458,7 +465,8 @@ mod tests {
     #[tokio::test]
     async fn picked_broker_ports_stay_reserved_for_a_restart() {
         let mut listener = Listener::bind_broker(ANY_PORT.into(), true, "").await.expect("a free pair");
-        let (address, _reserved) = (listener.address, listener.take_reserved());
+        let address = listener.address;
+        let _reserved = listener.take_reserved();
         drop(listener);
         for port in [address.port(), address.port() - 2] {
             ReservedPort::new(SocketAddr::new(address.ip(), port)).expect_err("the port is reserved");

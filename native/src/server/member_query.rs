@@ -47,7 +47,8 @@ impl GroupView {
         let members: Members = serde_json::from_value(view.get_mut("members")?.take()).ok()?;
         let namesrvs: Vec<String> = serde_json::from_value(view.get_mut("namesrvs")?.take()).ok()?;
         let is_valid = members.iter().map(|(_, address)| address).chain(&namesrvs).all(|address| is_address(address));
-        let (has_joined, has_data) = (view["hasJoined"].as_bool()?, view["hasData"].as_bool()?);
+        let has_joined = view["hasJoined"].as_bool()?;
+        let has_data = view["hasData"].as_bool()?;
         is_valid.then_some(Self { members, has_joined, has_data, namesrvs })
     }
 }

@@ -307,7 +307,8 @@ mod tests {
     async fn only_an_authenticated_peer_learns_the_members() {
         let acceptor = node(INNER, true);
         for (inner, expected) in [(INNER, Some(GroupView::default())), (Some(("inner", "wrong")), None), (None, None)] {
-            let (dialer, (dialed, accepted)) = (node(inner, true), pair().await);
+            let dialer = node(inner, true);
+            let (dialed, accepted) = pair().await;
             let (view, accepted) = tokio::join!(dialer.query("127.0.0.1:1", dialed), accept(&acceptor, accepted));
             assert_eq!((view.ok(), accepted.is_ok()), (expected, false));
         }
@@ -315,8 +316,10 @@ mod tests {
 
     #[tokio::test]
     async fn proof_of_an_earlier_connection_is_rejected() {
-        let (security, secret) = (node(INNER, false), Secret::new("secret"));
-        let (hello, mut first_proof) = (security.hello().expect("a hello"), None);
+        let security = node(INNER, false);
+        let secret = Secret::new("secret");
+        let hello = security.hello().expect("a hello");
+        let mut first_proof = None;
         for is_first in [true, false] {
             let (mut dialed, accepted) = pair().await;
             let dial = async {
@@ -333,7 +336,8 @@ mod tests {
     #[tokio::test]
     async fn proxy_that_terminates_tls_fails_authentication() {
         let security = node(INNER, true);
-        let ((dialed, inbound), (mut outbound, accepted)) = (pair().await, pair().await);
+        let (dialed, inbound) = pair().await;
+        let (mut outbound, accepted) = pair().await;
         let proxy = async {
             let mut inbound = Socket::Plain(inbound);
             write_frame(&mut outbound, &read_frame(&mut inbound).await?).await?;

@@ -119,10 +119,12 @@ impl PeerAllowList {
         names: BTreeSet<String>,
         permit: OwnedSemaphorePermit,
     ) -> impl Future<Output = bool> + use<> {
-        let (resolve, permit) = (self.resolve, Arc::new(permit));
+        let resolve = self.resolve;
+        let permit = Arc::new(permit);
         let (found, mut matches) = mpsc::unbounded_channel();
         for name in names {
-            let (found, permit) = (found.clone(), Arc::clone(&permit));
+            let found = found.clone();
+            let permit = Arc::clone(&permit);
             // Storage I/O runs on tokio's blocking threads, so slow lookups must not occupy them. If the thread cannot
             // be started, the name does not match and the peer retries.
             let _ = std::thread::Builder::new().name("resolve".into()).spawn(move || {
@@ -245,15 +247,19 @@ pub(crate) async fn serve(
     handshake: PeerAcceptor,
     engine: Arc<Engine<Broker<LogReader<OsFileSystem>>>>,
 ) {
-    let (members, handshake) = (Arc::clone(&engine), Arc::new(handshake));
-    let (permits, rejections) = (Arc::new(Semaphore::new(MAX_HANDSHAKES)), RejectionLog::default());
+    let members = Arc::clone(&engine);
+    let handshake = Arc::new(handshake);
+    let permits = Arc::new(Semaphore::new(MAX_HANDSHAKES));
+    let rejections = RejectionLog::default();
     let admit = move |stream: TcpStream, peer| {
         let Ok(local) = stream.local_addr() else { return };
         let _ = stream.set_nodelay(true);
         let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
             return rejections.log(peer, "too many handshakes are in progress");
         };
-        let (engine, handshake, rejections) = (Arc::clone(&engine), Arc::clone(&handshake), rejections.clone());
+        let engine = Arc::clone(&engine);
+        let handshake = Arc::clone(&handshake);
+        let rejections = rejections.clone();
         tokio::spawn(async move {
             let authenticated = Box::pin(authenticate(&handshake, stream, &engine));
             let socket = match tokio::time::timeout(HANDSHAKE_TIMEOUT, authenticated).await {
@@ -266,7 +272,8 @@ pub(crate) async fn serve(
             };
             drop(permit);
             debug!(%peer, "accepted a replication connection");
-            let (conn, mailbox) = (engine.new_conn(), Arc::default());
+            let conn = engine.new_conn();
+            let mailbox = Arc::default();
             engine.on_connected(conn, ConnAddrs::new(peer, local), &mailbox);
             let reservation = engine.budgets().admit_established();
             Connection::new(engine, socket, conn, mailbox, reservation).for_replication(true).run().await;
@@ -309,7 +316,8 @@ async fn accept_allowed(
                     warn!(%peer, "closed a replication connection: too many host name lookups are pending; check DNS for the names in dLegerPeers and haSlaves");
                     continue;
                 };
-                let (is_member, admit) = (allowed.any_resolves_to(ip, names, permit), admit.clone());
+                let is_member = allowed.any_resolves_to(ip, names, permit);
+                let admit = admit.clone();
                 let log_rejection = log_rejection.clone();
                 tokio::spawn(async move { if is_member.await { admit(stream, peer) } else { log_rejection(peer) } });
             }

@@ -58,8 +58,8 @@ impl<M: ServerMachine> Session<M> {
     ) -> Self {
         let state =
             Mutex::new(State { last_request_id: 0, pending: BTreeMap::new(), frames, replies: None, is_closed: false });
-        let (conn, inbox) =
-            (engine.new_conn(), Arc::new(Inbox { mailbox: Arc::default(), state, changed: Notify::new() }));
+        let conn = engine.new_conn();
+        let inbox = Arc::new(Inbox { mailbox: Arc::default(), state, changed: Notify::new() });
         inbox.wake_by_ref();
         engine.on_connected(conn, addrs, &inbox.mailbox);
         if *principal != Principal::Anonymous {
@@ -98,7 +98,8 @@ impl<M: ServerMachine> Session<M> {
 
     /// Returns the responses to [`Self::submit_call`]. The channel ends with the session.
     pub(crate) fn replies(&self) -> mpsc::UnboundedReceiver<(i32, Reply<M::LogSlice>)> {
-        let ((sender, replies), mut state) = (mpsc::unbounded(), self.inbox.state());
+        let (sender, replies) = mpsc::unbounded();
+        let mut state = self.inbox.state();
         state.replies = (!state.is_closed).then_some(sender);
         replies
     }
@@ -109,7 +110,8 @@ impl<M: ServerMachine> Session<M> {
         request: &Request<'_>,
         drain: impl FnMut() -> F,
     ) -> Result<(Call, PendingReply<M::LogSlice>), NotAccepted> {
-        let ((sender, response), call) = (oneshot::channel(), self.new_call(request));
+        let (sender, response) = oneshot::channel();
+        let call = self.new_call(request);
         self.inbox.state().pending.insert(call.opaque, sender);
         let result = self.submit_call(call, request, drain).await;
         result.map(|()| (call, response)).inspect_err(|_| drop(self.inbox.state().pending.remove(&call.opaque)))
@@ -162,7 +164,8 @@ impl<L: Send + 'static> Wake for Inbox<L> {
 
     /// Empties the mailbox, and waits for its next change unless the session has closed.
     fn wake_by_ref(self: &Arc<Self>) {
-        let (mut items, waker) = (Vec::new(), Waker::from(Arc::clone(self)));
+        let mut items = Vec::new();
+        let waker = Waker::from(Arc::clone(self));
         while let Some(signals) = self.mailbox.take(&mut items, Some(&waker)) {
             let mut state = self.state();
             for item in items.drain(..) {
@@ -175,7 +178,9 @@ impl<L: Send + 'static> Wake for Inbox<L> {
                 }
             }
             if signals.close {
-                (state.is_closed, state.frames, state.replies) = (true, None, None);
+                state.is_closed = true;
+                state.frames = None;
+                state.replies = None;
                 state.pending.clear();
             }
             drop(state);

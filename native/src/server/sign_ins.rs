@@ -69,7 +69,8 @@ impl SignIn {
     /// Counts a refusal, and logs it unless one with the same reason was logged recently.
     pub(crate) fn refuse(self, reason: Reason, cause: &str) {
         count(self.0, reason);
-        let (protocol, ip) = (PROTOCOLS[self.0 as usize], self.1.to_canonical());
+        let protocol = PROTOCOLS[self.0 as usize];
+        let ip = self.1.to_canonical();
         WARNINGS[reason as usize].warn(format_args!("refused a sign-in from {ip} over {protocol}: {cause}"));
     }
 }

@@ -121,7 +121,8 @@ impl<L: AsRef<[u8]> + Clone> WriteBuffer<L> {
     /// messages. `prefix` builds the frame header from a message's length, and the header is inserted before the
     /// message. An empty message gets no header.
     pub(crate) fn end_ws_message(&mut self, max: usize, prefix: impl Fn(usize) -> Vec<u8>) {
-        let (mut index, mut remaining) = (self.ws_message_start.0, self.len - self.ws_message_start.1);
+        let mut index = self.ws_message_start.0;
+        let mut remaining = self.len - self.ws_message_start.1;
         while remaining > 0 {
             let mut len = remaining.min(max);
             remaining -= len;
@@ -149,7 +150,9 @@ impl<L: AsRef<[u8]> + Clone> WriteBuffer<L> {
 
     /// Fills `into` with the next chunks to write and returns their number.
     pub(crate) fn slices<'a>(&'a self, into: &mut [IoSlice<'a>; MAX_IO_SLICES]) -> usize {
-        let (mut count, mut offset, mut sent) = (0, self.encoded_sent, self.sent);
+        let mut count = 0;
+        let mut offset = self.encoded_sent;
+        let mut sent = self.sent;
         for (slot, chunk) in into.iter_mut().zip(&self.chunks) {
             let bytes = match chunk {
                 Chunk::Encoded(len) => {

@@ -122,8 +122,8 @@ pub(crate) async fn open_store(
     shutdown: &mut ShutdownSignal,
 ) -> Result<LoadedStore, CommandError> {
     let options = store_options::for_broker(config)?;
-    let (dir, is_slave) =
-        (config.store_dir.clone(), config.role == skylark_core::config::Role::Slave && !config.raft.enabled);
+    let dir = config.store_dir.clone();
+    let is_slave = config.role == skylark_core::config::Role::Slave && !config.raft.enabled;
     let mut opening = tokio::task::spawn_blocking(move || open_blocking(Path::new(&dir), options, is_slave));
     tokio::select! {
         opened = &mut opening => return opened?,
@@ -156,13 +156,15 @@ fn id_address(advertised: &str, bound: SocketAddr) -> Option<SocketAddr> {
 }
 
 fn open_blocking(dir: &Path, options: store::Options, is_slave: bool) -> Result<LoadedStore, CommandError> {
-    let (started, mut last_report) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut last_report = 0;
     let opened = store::open(OsFileSystem::default(), dir, options, |progress| {
         // Print one line per second, starting after the first second.
         let seconds = started.elapsed().as_secs();
         if seconds > last_report {
             last_report = seconds;
-            let (scanned, total) = (progress.scanned >> 20, progress.total >> 20);
+            let scanned = progress.scanned >> 20;
+            let total = progress.total >> 20;
             eprint_line!(
                 "recovering {}: {scanned} of {total} MiB of the commit log, {} of {} queues",
                 dir.display(),
@@ -243,8 +245,8 @@ impl RunningBroker {
         check_promotion(&config, &tables, recovered.end.0)?;
         check_restored_users(&mut config, &tables.users)?;
         warn_of_users(&config.auth, &tables.users);
-        let (dir, is_replica) =
-            (Path::new(&config.store_dir), config.raft.enabled || config.role == skylark_core::config::Role::Slave);
+        let dir = Path::new(&config.store_dir);
+        let is_replica = config.raft.enabled || config.role == skylark_core::config::Role::Slave;
         store::resync::record_role(&OsFileSystem::default(), dir, is_replica, recovered.end).map_err(|error| {
             CommandError::Failed(format!("cannot record the broker's role in {}: {error}", dir.display()))
         })?;
@@ -256,12 +258,12 @@ impl RunningBroker {
         config.host = config.advertise.as_deref().and_then(|address| id_address(address, bound)).unwrap_or(bound);
         // With sync flush or Raft, the response to a send waits for a log flush. In that case each connection's task
         // runs the flush itself instead of handing it to a background thread.
-        let (flush_inline, allowed) =
-            (config.acks_after_flush(), replication_port::PeerAllowList::from_config(&config));
+        let flush_inline = config.acks_after_flush();
+        let allowed = replication_port::PeerAllowList::from_config(&config);
         let handshake = replication.is_some().then(PeerAcceptor::new).transpose()?;
         let advertised = config.advertise.clone();
-        let (directory, listener) =
-            (Directory::of_broker(&config, tls.clone()), listener.with_proxies(&config.trusted_proxies));
+        let directory = Directory::of_broker(&config, tls.clone());
+        let listener = listener.with_proxies(&config.trusted_proxies);
         let forwarder = Forwarder::for_broker(&directory, &config);
         let machine = Broker::new(config, log, recovered, tables, seed, clock.now());
         save_disk_limit(machine.config());
@@ -294,7 +296,8 @@ impl RunningBroker {
         let topics = BrokerTopics::new(&engine, Arc::clone(&forwarder), changes);
         let listener =
             listener.with_topics(Topics::Broker(Arc::clone(&topics))).with_grpc(Grpc::Broker(Arc::clone(&grpc)));
-        let (serve, mut registration) = (listener.serve(Arc::clone(&engine), Arc::clone(&router)), registered.clone());
+        let serve = listener.serve(Arc::clone(&engine), Arc::clone(&router));
+        let mut registration = registered.clone();
         tokio::spawn(async move {
             // A broker exchanges the catalog before it registers.
             drop(tokio::time::timeout(USERS_TIMEOUT, registration.wait_for(|is_done| *is_done || !awaits_users)).await);

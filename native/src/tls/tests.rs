@@ -99,12 +99,14 @@ fn enforcing_mode_rejects_plaintext_and_explains_over_http() {
     plain.write_all(&encode_requests(&[Request::MaxOffset(queue(1))])).expect("writes");
     // Either a reset or a clean close is acceptable.
     assert!(matches!(plain.read(&mut [0]), Ok(0) | Err(_)));
-    let (mut http, mut response) = (connect(&server), String::new());
+    let mut http = connect(&server);
+    let mut response = String::new();
     write!(http, "GET /livez HTTP/1.1\r\n\r\n").expect("writes");
     let _ = http.read_to_string(&mut response);
     assert!(response.starts_with("HTTP/1.1 400 ") && response.contains("https://"), "{response}");
     // Only the container health check gets a response, and it cannot be followed by another request.
-    let (mut http, mut response) = (connect(&server), String::new());
+    let mut http = connect(&server);
+    let mut response = String::new();
     let requests = "GET /readyz HTTP/1.0\r\nConnection: keep-alive\r\n\r\nGET /metrics HTTP/1.1\r\n\r\n";
     http.write_all(requests.as_bytes()).expect("writes");
     let _ = http.read_to_string(&mut response);
@@ -114,7 +116,8 @@ fn enforcing_mode_rejects_plaintext_and_explains_over_http() {
 
 #[test]
 fn server_certificate_from_another_ca_is_rejected() {
-    let (ca, other) = (TestCa::new(), TestCa::new());
+    let ca = TestCa::new();
+    let other = TestCa::new();
     ca.sign("server");
     let server = serve_with_tls(&ca.server(TlsMode::Permissive));
     assert!(responds(&mut connect_tls(&server, &ca.client())));
@@ -144,7 +147,8 @@ fn required_client_certificate_is_enforced() {
     let ca = TestCa::new();
     ca.sign("server");
     ca.sign("client");
-    let (client_auth, trust) = (ClientAuth::Require, ca.path("ca"));
+    let client_auth = ClientAuth::Require;
+    let trust = ca.path("ca");
     let server = serve_with_tls(&TlsServer { client_auth, trust, ..ca.server(TlsMode::Enforcing) });
     let with_certificate = TlsClient { cert: ca.path("client"), key: ca.path("client.key"), ..ca.client() };
     assert!(responds(&mut connect_tls(&server, &with_certificate)));

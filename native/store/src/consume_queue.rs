@@ -52,7 +52,9 @@ impl<F: FileSystem> ConsumeQueueFiles<F> {
     /// Creates a handle for the queue files under `dir` and the checksum files under `checksum_dir`. Unless `dir` is
     /// empty, call [`Self::inventory`] before any read or write.
     pub fn new(fs: F, dir: PathBuf, checksum_dir: PathBuf) -> Self {
-        let (open, dirty, dirty_dirs) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
+        let open = BTreeMap::new();
+        let dirty = BTreeSet::new();
+        let dirty_dirs = BTreeSet::new();
         Self {
             fs,
             dir,
@@ -183,7 +185,8 @@ impl<F: FileSystem> ConsumeQueueFiles<F> {
     /// Reads `count` entries. Unwritten entries read as zeros.
     pub fn read(&mut self, topic: &str, queue_id: u32, from: u64, count: usize) -> io::Result<Vec<u8>> {
         let mut out = vec![0; count * UNIT];
-        let (mut done, mut next) = (0, from);
+        let mut done = 0;
+        let mut next = from;
         while done < out.len() {
             let len = (out.len() - done).min((PER_FILE - next % PER_FILE) as usize * UNIT);
             let path = self.path(topic, queue_id, next)?;
@@ -216,7 +219,8 @@ impl<F: FileSystem> ConsumeQueueFiles<F> {
             let stop = stale.units.end.min((next / PER_FILE + 1) * PER_FILE);
             let path = self.path(&stale.topic, stale.queue_id, next)?;
             if let Some(file) = self.existing_file(&path)? {
-                let (from, to) = (next % PER_FILE * UNIT as u64, (stop - next / PER_FILE * PER_FILE) * UNIT as u64);
+                let from = next % PER_FILE * UNIT as u64;
+                let to = (stop - next / PER_FILE * PER_FILE) * UNIT as u64;
                 if fs::has_data(&*file, from, to).unwrap_or(true) {
                     file.zero(from, to - from)?;
                     self.dirty.insert(path);

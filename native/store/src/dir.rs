@@ -178,7 +178,8 @@ impl<F: FileSystem> StoreDir<F> {
     }
 
     fn lock(files: F, path: &Path, configured: Option<u64>, default: u64) -> Result<(Self, u64, LogFiles), OpenError> {
-        let (lock_path, abort) = (path.join("lock"), path.join("abort"));
+        let lock_path = path.join("lock");
+        let abort = path.join("abort");
         // Validate the segments before creating a lock file, so that an unsupported directory stays unchanged. They are
         // validated again once the lock is held.
         list_segments(&files, path, configured, default)?;
@@ -208,7 +209,8 @@ impl<F: FileSystem> StoreDir<F> {
 /// Removes the previous version of `replica.json` from the store of a former Raft node. If the store later joined a Raft
 /// group, the node would otherwise load that file and act as a member of its old group.
 fn remove_raft_backup<F: FileSystem>(files: &F, dir: &Path) -> Result<(), OpenError> {
-    let (config, backup) = (dir.join("config"), dir.join(format!("{}.bak", Table::Replica.name())));
+    let config = dir.join("config");
+    let backup = dir.join(format!("{}.bak", Table::Replica.name()));
     if fs::list(files, &config).map_err(io("read", &config))?.iter().any(|entry| backup.ends_with(&entry.name)) {
         files.remove(&backup).and_then(|()| files.sync_dir(&config)).map_err(io("remove", &backup))?;
     }

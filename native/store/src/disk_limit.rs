@@ -26,7 +26,8 @@ pub fn save(store: &Path, percent: u8) -> io::Result<()> {
     if load(store) == percent {
         return Ok(());
     }
-    let (path, new) = (store.join(FILE), store.join(FILE).with_extension("new"));
+    let path = store.join(FILE);
+    let new = store.join(FILE).with_extension("new");
     fs::create_dir_all(store.join("skylark"))?;
     fs::write(&new, format!("{percent}\n"))?;
     fs::rename(new, path)

@@ -59,7 +59,9 @@ impl<F: FileSystem> FlushMark<F> {
         saved: Option<LogPos>,
         recovered: &mut RecoveredStore,
     ) -> io::Result<Option<Self>> {
-        let (path, parent, end) = (dir.join(NAME), dir.join("skylark"), recovered.end);
+        let path = dir.join(NAME);
+        let parent = dir.join("skylark");
+        let end = recovered.end;
         let lost_end = saved.filter(|saved| recovered.checkpoint.raft && *saved > end);
         recovered.report.has_lost_tail |= lost_end.is_some();
         let file = match files.create_dir(&parent).and_then(|()| files.open(&path, true)) {

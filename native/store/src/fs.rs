@@ -182,7 +182,8 @@ pub fn write_zeros(file: &impl File, from: u64, len: u64) -> io::Result<()> {
 pub fn has_data(file: &impl File, from: u64, to: u64) -> io::Result<bool> {
     let Some((start, end)) = file.data_range(to) else { return Ok(false) };
     let mut buffer = vec![0; 256 << 10];
-    let (mut at, end) = (from.max(start), to.min(end));
+    let mut at = from.max(start);
+    let end = to.min(end);
     while at < end {
         let len = ((end - at) as usize).min(buffer.len());
         let read = file.read_at(&mut buffer[..len], at)?;

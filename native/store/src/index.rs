@@ -195,7 +195,8 @@ impl<F: FileSystem> KeyIndex<F> {
         if self.torn
             && let Some(index_file) = self.files.last_mut()
         {
-            let (header, verified) = (*index_file.file.header(), index_file.file.verified());
+            let header = *index_file.file.header();
+            let verified = index_file.file.verified();
             if !index_file.file.roll_back(header, verified)? {
                 self.drop_from(self.files.len() - 1)?;
             }
@@ -322,7 +323,8 @@ impl<F: FileSystem> KeyIndex<F> {
             self.indexed_end = end;
         }
         let stop = end.min(LogPos(self.indexed_end.0 + MAX_SCAN));
-        let (mut scanned_keys, mut at) = (Vec::with_capacity(1024), self.indexed_end);
+        let mut scanned_keys = Vec::with_capacity(1024);
+        let mut at = self.indexed_end;
         let mut already_indexed = self.partial_keys()?;
         while at < stop {
             at = scan_keys(log, at, stop, end, &mut scanned_keys)?;
@@ -426,7 +428,8 @@ impl<F: FileSystem> KeyIndex<F> {
         };
         let dir = self.root.join("skylark");
         self.fs.create_dir(&dir)?;
-        let (new, path) = (dir.join("index.tmp"), dir.join("index"));
+        let new = dir.join("index.tmp");
+        let path = dir.join("index");
         fs::write(&self.fs, &new, &state.encode())?.sync_data()?;
         self.fs.rename(&new, &path)?;
         self.fs.sync_dir(&dir)?;
@@ -505,7 +508,8 @@ pub(super) fn scan_keys<F: FileSystem>(
     }
     let limit = log_end.0.min(corrupt.start).min((at.0 / log.size() + 1) * log.size());
     let mut len = READ_SIZE.min(limit - at.0).min((stop.0 - at.0).next_multiple_of(SECTOR));
-    let (mut copy, mut unreadable) = (Vec::new(), false);
+    let mut copy = Vec::new();
+    let mut unreadable = false;
     loop {
         let is_last = unreadable || at.0 + len == limit;
         let mut collect_keys =
@@ -521,7 +525,8 @@ pub(super) fn scan_keys<F: FileSystem>(
                 Err(_) if unreadable => return Ok(LogPos(at.0 + len)),
                 Err(error) => {
                     tracing::warn!(position = at.0, %error, "failed to read the log for indexing");
-                    (unreadable, len) = (true, SECTOR.min(limit - at.0));
+                    unreadable = true;
+                    len = SECTOR.min(limit - at.0);
                     continue;
                 }
             }
@@ -567,6 +572,8 @@ fn is_index_name(name: &str) -> bool {
 pub(super) fn file_name(at: Unix, offset: i32) -> String {
     let ms = at.0.max(0).saturating_add(i64::from(offset) * 60_000).clamp(0, 253_402_300_799_999);
     let time = tz::UtcDateTime::from_timespec(ms / 1000, 0).expect("the year is at most 9999");
-    let (h, m, s) = (time.hour(), time.minute(), time.second());
+    let h = time.hour();
+    let m = time.minute();
+    let s = time.second();
     format!("{:04}{:02}{:02}{h:02}{m:02}{s:02}{:03}", time.year(), time.month(), time.month_day(), ms % 1000)
 }

@@ -55,7 +55,8 @@ impl<F: FileSystem> KeptFiles<'_, F> {
 
     fn describe_missing(&self) -> io::Result<Option<String>> {
         let Some(marker) = self.marker()? else { return Ok(None) };
-        let (expected, found) = (marker.size()?, self.list()?.len() as u64);
+        let expected = marker.size()?;
+        let found = self.list()?.len() as u64;
         Ok((found < expected)
             .then(|| format!("the store has only {found} of its {expected} files of kept messages; {REMEDY}")))
     }
@@ -224,7 +225,9 @@ impl<F: FileSystem> KeptFiles<'_, F> {
 /// Returns a message for each of the first gaps among the kept messages.
 pub fn describe_gaps(recovered: &RecoveredStore) -> impl Iterator<Item = String> {
     recovered.queues.kept.gaps(recovered.first).take(10).map(|(queue, gap)| {
-        let (first, last, remedy) = (gap.start, gap.end - 1, "restore the files from a replica or a backup");
+        let first = gap.start;
+        let last = gap.end - 1;
+        let remedy = "restore the files from a replica or a backup";
         format!("corruption: kept/ lacks the offsets {first}-{last} of queue {queue}, which readers skip; {remedy}")
     })
 }

@@ -35,7 +35,8 @@ impl KeyFilter {
 
     /// Returns whether the part may have a key with this hash, or `None` if the file has no valid block for it.
     pub fn may_contain(self, file: &impl File, hash: u32) -> Option<bool> {
-        let ((number, bits), mut block) = (self.locate(hash), [0; BLOCK_BYTES]);
+        let (number, bits) = self.locate(hash);
+        let mut block = [0; BLOCK_BYTES];
         fs::read_or_zeros(file, &mut block, u64::from(self.part.len) + (number * BLOCK_BYTES) as u64).ok()?;
         (block[BITS_BYTES..] == self.checksum(number, &block))
             .then(|| bits.iter().all(|bit| block[bit / 8] & 1 << (bit % 8) != 0))

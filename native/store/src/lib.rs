@@ -191,7 +191,8 @@ pub fn open<F: FileSystem>(
     let mut units = consume_queue::ConsumeQueueFiles::new(files.clone(), queue_dir.clone(), dir.join("skylark/sums"))
         .after_crash(!store_dir.clean);
     let queues = units.inventory().map_err(io_error("read the consume queues in", &queue_dir))?;
-    let (light_dir, mut light) = (dir.join(light::DIR), light::LightFiles::new(files.clone(), dir, segment));
+    let light_dir = dir.join(light::DIR);
+    let mut light = light::LightFiles::new(files.clone(), dir, segment);
     let extent = light.extent().map_err(io_error("read the light index in", &light_dir))?;
     let inventory = StoreInventory {
         segment,
@@ -290,7 +291,8 @@ fn ends_before_checkpoint<F: FileSystem>(log: &segments::Segments<F>, segment: u
     let CheckpointFile::Valid(Checkpoint { queues: LogPos(position), .. }, _) = Checkpoint::decode(checkpoint) else {
         return false;
     };
-    let (extent, mut last_byte) = (log.extent(), [0]);
+    let extent = log.extent();
+    let mut last_byte = [0];
     if position <= extent.start.0 {
         false
     } else if position.is_multiple_of(segment) {
@@ -339,7 +341,8 @@ fn persist_recovery<F: FileSystem>(
     recovered: &mut RecoveredStore,
     (checkpoint, index_flushed_at): (Option<Vec<u8>>, Unix),
 ) -> Result<(), OpenError> {
-    let (log_dir, queue_dir) = (dir.join("commitlog"), dir.join("consumequeue"));
+    let log_dir = dir.join("commitlog");
+    let queue_dir = dir.join("consumequeue");
     let maybe_unflushed =
         log.trailer(recovered.end).unwrap_or_default().max(recovered.report.scanned_from)..recovered.end;
     let corrupt_end = recovered.report.corrupt.iter().map(|corrupt| corrupt.at.plus(corrupt.len)).max();
@@ -401,7 +404,8 @@ fn persist_recovery<F: FileSystem>(
 
 /// Returns a message for each noteworthy finding of a recovery.
 pub fn recovery_warnings(recovered: &RecoveredStore) -> Vec<String> {
-    let (report, end) = (&recovered.report, recovered.end.0);
+    let report = &recovered.report;
+    let end = recovered.end.0;
     let mut warnings = Vec::new();
     if !report.clean {
         let scanned = end.saturating_sub(report.scanned_from.0);

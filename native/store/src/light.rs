@@ -39,7 +39,8 @@ pub struct LightFiles<F: FileSystem> {
 impl<F: FileSystem> LightFiles<F> {
     /// Creates a handle for the store in `store_dir`, whose log has segments of `log_segment` bytes.
     pub fn new(fs: F, store_dir: &Path, log_segment: u64) -> Self {
-        let (dir, segment) = (store_dir.join(DIR), segment_size(log_segment));
+        let dir = store_dir.join(DIR);
+        let segment = segment_size(log_segment);
         Self { fs, dir, segment, open: BTreeMap::new(), dirty: BTreeSet::new(), linked: None, deleted: 0 }
     }
 
@@ -73,9 +74,11 @@ impl<F: FileSystem> LightFiles<F> {
 
     /// Splits `len` bytes at `at` into one part per segment: its base, its offset there, and its range in the bytes.
     fn parts(&self, at: u64, len: usize) -> impl Iterator<Item = (u64, u64, Range<usize>)> + use<F> {
-        let (segment, mut done) = (self.segment, 0);
+        let segment = self.segment;
+        let mut done = 0;
         std::iter::from_fn(move || {
-            let (position, from) = (at + done as u64, done);
+            let position = at + done as u64;
+            let from = done;
             let offset = position % segment;
             done = len.min(done + (segment - offset) as usize);
             (from < len).then_some((position - offset, offset, from..done))

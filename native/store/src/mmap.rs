@@ -99,7 +99,8 @@ mod filtered {
         // SAFETY: the call writes at most `iov_len` bytes, for which `buffer` has capacity. It is a raw system call because
         // musl has no wrapper. The kernel ignores the upper half of the offset on 64-bit systems.
         let result = unsafe {
-            let (fd, flags) = (libc::c_long::from(file.as_raw_fd()), libc::c_long::from(libc::RWF_NOWAIT));
+            let fd = libc::c_long::from(file.as_raw_fd());
+            let flags = libc::c_long::from(libc::RWF_NOWAIT);
             libc::syscall(libc::SYS_preadv2, fd, &raw const target, 1_usize, range.start, 0_usize, flags)
         };
         match usize::try_from(result) {

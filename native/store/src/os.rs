@@ -242,7 +242,8 @@ impl FileSystem for OsFileSystem {
     fn space(&self, dir: &Path) -> io::Result<DiskSpace> {
         let stats = nix::sys::statvfs::statvfs(dir)?;
         let bytes = |blocks| blocks as u64 * stats.fragment_size() as u64;
-        let (used, free) = (bytes(stats.blocks() - stats.blocks_free()), bytes(stats.blocks_available()));
+        let used = bytes(stats.blocks() - stats.blocks_free());
+        let free = bytes(stats.blocks_available());
         Ok(DiskSpace { total: used + free, free })
     }
 

@@ -92,7 +92,8 @@ impl Block {
     /// Returns the bits of the cached pages, after it has cleared those of an earlier second.
     fn pages_in(&mut self, second: u32) -> &mut u64 {
         if self.second != second {
-            (self.second, self.pages) = (second, 0);
+            self.second = second;
+            self.pages = 0;
         }
         &mut self.pages
     }

@@ -35,7 +35,8 @@ pub fn load<F: FileSystem>(files: &F, dir: &Path) -> io::Result<QueueEnds> {
 
 /// Replaces the file in `dir` atomically and durably.
 pub fn save<F: FileSystem>(files: &F, dir: &Path, ends: &QueueEnds) -> io::Result<()> {
-    let (mut text, new) = (Vec::new(), dir.join("deleted.new"));
+    let mut text = Vec::new();
+    let new = dir.join("deleted.new");
     for ((topic, id), (offset, CqUnit { at, size, tags })) in ends {
         writeln!(text, "{topic} {id} {offset} {} {size} {tags}", at.0)?;
     }

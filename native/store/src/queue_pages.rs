@@ -46,7 +46,8 @@ pub fn load<F: FileSystem>(
         let unit = units.read(topic, queue_id, offset, 1).ok()?;
         CqUnit::decode(unit.first_chunk()?).filter(|unit| unit.size > 0).map(|unit| (offset, unit))
     };
-    let (before, after) = (from.checked_sub(1).and_then(&mut neighbor), neighbor(from + count as u64));
+    let before = from.checked_sub(1).and_then(&mut neighbor);
+    let after = neighbor(from + count as u64);
     drop(units);
     // The entries just before and after the page narrow the log range to search. They may be corrupt too, so use one
     // only if the record that it points to has the expected queue id and offset.
@@ -61,7 +62,8 @@ pub fn load<F: FileSystem>(
     let mut fixed = bytes;
     let result = rebuild(&target, &mut fixed, |at: LogPos, out: &mut [u8]| shared.log.load(at, out));
     if result.changed > 0 {
-        let (changed, lost) = (result.changed, result.lost);
+        let changed = result.changed;
+        let lost = result.lost;
         tracing::warn!(
             topic,
             queue = queue_id,

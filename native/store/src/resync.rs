@@ -108,10 +108,8 @@ fn apply_locked<F: FileSystem>(files: &F, dir: &Path, resync: Resync) -> io::Res
     // Remove the newest segment first, and make each removal durable before the next step. Otherwise a power failure could
     // leave a hole in the log, or bring back old segments in front of the new one.
     for (base, size) in removed.iter().rev() {
-        let (path, saved) = (
-            log.join(segment_name(*base)),
-            quarantine.as_ref().map(|quarantine| quarantine.join("commitlog").join(segment_name(*base))),
-        );
+        let path = log.join(segment_name(*base));
+        let saved = quarantine.as_ref().map(|quarantine| quarantine.join("commitlog").join(segment_name(*base)));
         if *base < new_end {
             // This segment contains the truncation point, so copy it to the quarantine directory and zero its tail in
             // place.
@@ -233,7 +231,8 @@ mod tests {
             ("a promoted slave returns as a slave", &[(true, 0), (false, SIZE), (true, 2 * SIZE)], 7 * SIZE, false),
             ("a former master has copied the log again", &[(true, SIZE), (true, 0)], 7 * SIZE, true),
         ] {
-            let (dir, files) = (store(), OsFileSystem::default());
+            let dir = store();
+            let files = OsFileSystem::default();
             for (is_replica, end) in starts {
                 record_role(&files, &dir.0, *is_replica, LogPos(*end)).expect("record the role");
             }

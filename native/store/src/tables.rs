@@ -122,7 +122,8 @@ pub fn write<F: FileSystem>(files: &F, dir: &Path, table: Table, bytes: &[u8]) -
     let has_kept_format = table == Table::Checkpoint && KeptFiles(files, dir).is_used()?;
     let bytes = if has_kept_format { &with_kept_format(bytes) } else { bytes };
     let path = path(dir, table);
-    let (new, old) = (with_suffix(&path, NEW), with_suffix(&path, ".bak"));
+    let new = with_suffix(&path, NEW);
+    let old = with_suffix(&path, ".bak");
     let existing = (!table.embeds_checksum()).then(|| TableFiles::new(files, &path)).transpose()?;
     fs::write(files, &new, bytes)?.sync_data()?;
     let mut back_up_main = true;
@@ -133,7 +134,8 @@ pub fn write<F: FileSystem>(files: &F, dir: &Path, table: Table, bytes: &[u8]) -
             // `read` has already saved and reported this file, unless it changed while the server was running.
             let copy = rejected_path(&path, main);
             if save_rejected(files, &path, &copy, main)? {
-                let (path, copy) = (path.display(), copy.display());
+                let path = path.display();
+                let copy = copy.display();
                 tracing::warn!(
                     "{path} changed while the server was running and is being overwritten; the changed file was saved as {copy}. {}",
                     remedy(table)
@@ -183,7 +185,8 @@ fn remedy(table: Table) -> String {
 }
 
 fn write_checksums<F: FileSystem>(files: &F, path: &Path, checksums: Checksums) -> io::Result<()> {
-    let (new, name) = (with_suffix(path, ".crc.tmp"), with_suffix(path, ".crc"));
+    let new = with_suffix(path, ".crc.tmp");
+    let name = with_suffix(path, ".crc");
     fs::write(files, &new, &checksums.encode())?.sync_data()?;
     files.rename(&new, &name)?;
     path.parent().map_or(Ok(()), |dir| files.sync_dir(dir))
@@ -412,7 +415,8 @@ mod tests {
             if !has_checksums {
                 fs::remove_file(with_suffix(&path, ".crc")).expect("delete the .crc file");
             }
-            let (warning, copy) = (read_table(&dir).1.expect("a warning"), rejected_path(&path, rejected));
+            let warning = read_table(&dir).1.expect("a warning");
+            let copy = rejected_path(&path, rejected);
             assert!(warning.contains(&format!("saved as {}.", copy.display())), "{warning}");
             assert!(warning.contains("to config/topics.json, delete config/topics.json.crc and restart"), "{warning}");
             write_table(&dir, b"three");

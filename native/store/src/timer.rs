@@ -46,7 +46,8 @@ impl<F: FileSystem> TimerFiles<F> {
             TimerLoad::Extent => {
                 let segments = self.segments()?;
                 self.segment = segments.first().map_or(SEGMENT, |(_, len)| *len);
-                let (first, end) = (segments.first().map_or(0, |f| f.0), segments.last().map_or(0, |f| f.0 + f.1));
+                let first = segments.first().map_or(0, |f| f.0);
+                let end = segments.last().map_or(0, |f| f.0 + f.1);
                 Ok(Extent { segment: self.segment, first, end }.encode())
             }
             TimerLoad::Log { at, len } => {
@@ -72,14 +73,16 @@ impl<F: FileSystem> TimerFiles<F> {
         if write.truncate {
             self.truncate(write.at)?;
         }
-        let (mut at, mut rest) = (write.at, &write.log[..]);
+        let mut at = write.at;
+        let mut rest = &write.log[..];
         while !rest.is_empty() {
             let offset = at % self.segment;
             let (chunk, later) = rest.split_at(rest.len().min((self.segment - offset) as usize));
             let file = self.file(at - offset, true)?;
             file.write_at(chunk, offset)?;
             file.sync_data()?;
-            (at, rest) = (at + chunk.len() as u64, later);
+            at += chunk.len() as u64;
+            rest = later;
         }
         if !write.slots.is_empty() || write.clear_wheel {
             let wheel = self.wheel(write.clear_wheel)?;
@@ -94,7 +97,8 @@ impl<F: FileSystem> TimerFiles<F> {
     /// Returns the timer log file that starts at `start`. If `create` is set, creates the file if necessary.
     fn file(&mut self, start: u64, create: bool) -> io::Result<&F::File> {
         if self.open.as_ref().is_none_or(|(open, _)| *open != start) {
-            let (dir, segment) = (self.dir(), self.segment);
+            let dir = self.dir();
+            let segment = self.segment;
             let path = dir.join(segment_name(start));
             let file = match self.files.open(&path, false) {
                 Err(error) if create && error.kind() == io::ErrorKind::NotFound => {

@@ -44,7 +44,8 @@ pub fn verify<F: FileSystem>(
 ) -> Result<VerifyReport, OpenError> {
     let (store_dir, segment, segment_starts) = StoreDir::open_read_only(files, dir)?;
     let files = &store_dir.files;
-    let (log_dir, queue_dir) = (dir.join("commitlog"), dir.join("consumequeue"));
+    let log_dir = dir.join("commitlog");
+    let queue_dir = dir.join("consumequeue");
     let log = segments::Segments::open(files.clone(), log_dir.clone(), segment, &segment_starts, false)
         .map_err(io_error("open the log in", &log_dir))?;
     let mut units = consume_queue::ConsumeQueueFiles::new(files.clone(), queue_dir.clone(), dir.join("skylark/sums"));
@@ -106,7 +107,8 @@ pub fn verify<F: FileSystem>(
         }
         progress(recovery.progress());
     }
-    let (mut recovered, kept) = (recovery.finish(), super::kept::KeptFiles(files, dir));
+    let mut recovered = recovery.finish();
+    let kept = super::kept::KeptFiles(files, dir);
     result.problems.extend(kept.check(&mut recovered).map_err(io_error("read the kept messages in", dir))?);
     result.messages = recovered.report.messages + recovered.queues.kept.count_messages(recovered.first);
     result.log = recovered.end.0 - recovered.first.0;
@@ -153,7 +155,8 @@ pub fn verify<F: FileSystem>(
 /// Skips the placeholder entries that stand in for missing messages. The entries are known to be flushed only up to log
 /// position `queues_flushed`, so an all-zero entry for a later message is not an error.
 fn check_entries(run: &UnitRun, actual: &[u8], queues_flushed: LogPos) -> Option<String> {
-    let (expected, actual) = (run.bytes.as_chunks::<UNIT>().0, actual.as_chunks::<UNIT>().0);
+    let expected = run.bytes.as_chunks::<UNIT>().0;
+    let actual = actual.as_chunks::<UNIT>().0;
     // For a delay-level message, the last 8 bytes of the entry hold the due time. Do not compare them, because the
     // configured delay levels may have changed since the message was sent.
     let compared = if run.topic == SCHEDULE_TOPIC { 12 } else { UNIT };
@@ -180,7 +183,8 @@ fn check_checksums<F: FileSystem>(
     run: &UnitRun,
     queues_flushed: LogPos,
 ) -> Option<String> {
-    let (topic, queue_id) = (&run.topic, run.queue_id);
+    let topic = &run.topic;
+    let queue_id = run.queue_id;
     let mut wrong = |page: u64| {
         let (Ok(Some(checksum)), Ok(bytes)) =
             (units.page_checksum(topic, queue_id, page), units.read(topic, queue_id, page * PAGE, PAGE as usize))
@@ -225,7 +229,8 @@ mod tests {
 
     /// Verifies a store and asserts that no file was modified.
     fn run_verify(dir: &TempDir) -> VerifyReport {
-        let (mut before, mut after) = (BTreeMap::new(), BTreeMap::new());
+        let mut before = BTreeMap::new();
+        let mut after = BTreeMap::new();
         read_files(&dir.0, &mut before);
         let verified = verify(OsFileSystem { read_only: true }, &dir.0, |_| ()).expect("verify store");
         read_files(&dir.0, &mut after);

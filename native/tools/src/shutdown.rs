@@ -47,7 +47,8 @@ pub struct ShutdownSignal {
 
 impl ShutdownSignal {
     pub fn install() -> Result<Self, CommandError> {
-        let (term, int) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+        let term = signal(SignalKind::terminate())?;
+        let int = signal(SignalKind::interrupt())?;
         let hangup = STOPS_ON_HANGUP.get().map(|_| signal(SignalKind::hangup())).transpose()?;
         Ok(Self { term, int, hangup, input: None, received: false })
     }

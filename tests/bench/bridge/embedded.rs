@@ -15,7 +15,8 @@ const SECOND_TOPIC: &str = "BenchInbound";
 
 /// Measures the copying of `messages`. The time includes the start of the edge's process and the bridge's handshakes.
 pub(super) fn drain(direction: Direction, round_trip: Duration, messages: usize) -> Drain {
-    let (center_dir, edge_dir) = (TempDir::new(), TempDir::new());
+    let center_dir = TempDir::new();
+    let edge_dir = TempDir::new();
     let [center, edge] = [&center_dir, &edge_dir].map(|dir| start_with_topics(dir, &[TOPIC]));
     let (source, flag) = if direction == Direction::Out { (&edge, "--bridge-out") } else { (&center, "--bridge-in") };
     let mut workload = Workload::numbered_sends(SendSpec { body: BODY, json: false, batch: 1 }, 1);
@@ -30,7 +31,9 @@ pub(super) fn drain(direction: Direction, round_trip: Duration, messages: usize)
 
 /// Starts a bridge with one topic in each direction, and waits until each has carried a message.
 pub(super) fn start_idle() -> IdlePair {
-    let (center_dir, edge_dir, link) = (TempDir::new(), TempDir::new(), Link::start(Duration::ZERO, None));
+    let center_dir = TempDir::new();
+    let edge_dir = TempDir::new();
+    let link = Link::start(Duration::ZERO, None);
     let [center, edge] = [&center_dir, &edge_dir].map(|dir| start_with_topics(dir, &[TOPIC, SECOND_TOPIC]));
     assert!(edge.stop().success(), "the edge did not stop cleanly");
     let edge = start_edge(&edge_dir, &center, Some(&link), &["--bridge-out", TOPIC, "--bridge-in", SECOND_TOPIC]);

@@ -58,7 +58,8 @@ fn start_pair(round_trip: Option<Duration>) -> (Node, Node, Option<Link>) {
 impl Node {
     fn start(domain: &'static str, address: String, leaf_nodes: &str) -> Self {
         let dir = TempDir::new();
-        let (file, store) = (dir.join("nats.conf"), dir.join("store"));
+        let file = dir.join("nats.conf");
+        let store = dir.join("store");
         // From version 2.10 on, NATS compresses slow links, and the benchmark's bodies are far more compressible than
         // real ones. Earlier versions reject the option.
         let is_accepted = [", compression: off", ""].into_iter().any(|compression| {

@@ -121,7 +121,8 @@ pub(crate) fn measure(megabytes: u32, idle: Duration, with_peers: bool, rounds: 
 
 /// Polls the number of copied messages until all have arrived, and samples the memory of the process `edge`.
 fn wait_for_drain(started: Instant, edge: u32, messages: usize, mut copied: impl FnMut() -> Option<usize>) -> Drain {
-    let (mut count, mut peak_mib) = (0, 0.0_f64);
+    let mut count = 0;
+    let mut peak_mib = 0.0_f64;
     while count < messages {
         assert!(started.elapsed() < DRAIN_TIMEOUT, "only {count} of {messages} messages were copied");
         thread::sleep(POLL_INTERVAL);
@@ -137,7 +138,10 @@ fn wait_for_drain(started: Instant, edge: u32, messages: usize, mut copied: impl
 fn observe_idle(link: &Link, duration: Duration) -> IdleTraffic {
     thread::sleep(SETTLE);
     wait_for_exchange(link);
-    let (started, bytes, segments, connections) = (Instant::now(), link.bytes(), link.segments(), link.connections());
+    let started = Instant::now();
+    let bytes = link.bytes();
+    let segments = link.segments();
+    let connections = link.connections();
     thread::sleep(duration);
     wait_for_exchange(link);
     // The kernel's counters end with their connection.
@@ -148,7 +152,8 @@ fn observe_idle(link: &Link, duration: Duration) -> IdleTraffic {
 
 /// Waits until the next request on an idle link has been answered.
 fn wait_for_exchange(link: &Link) {
-    let (started, bytes) = (Instant::now(), link.bytes());
+    let started = Instant::now();
+    let bytes = link.bytes();
     while link.bytes() == bytes && started.elapsed() < MAX_SILENCE {
         thread::sleep(10 * POLL_INTERVAL);
     }

@@ -56,7 +56,8 @@ pub(crate) fn measure(users: usize, peer_limit: Option<Duration>, rounds: u32, s
         "{users} subscribers exceed the limit of {max_files} open files; raise `ulimit -Hn` or lower --subscribers"
     );
     let nats = peer_limit.zip(Nats::version());
-    let (mut skylark_rounds, mut nats_rounds) = (Vec::new(), Vec::new());
+    let mut skylark_rounds = Vec::new();
+    let mut nats_rounds = Vec::new();
     for round in 1..=rounds {
         eprint!("\rround {round} of {rounds}: inboxes, {:<40}", "Skylark");
         skylark_rounds.push(skylark_server::measure(users, seconds));
@@ -106,7 +107,8 @@ impl Target<'_> {
     /// Connects as many of `users` subscribers as `limit` allows, and measures each of [`RATES`]. Stops at the first
     /// rate that the server cannot sustain.
     fn measure(&self, protocol: impl Protocol, users: usize, limit: Duration, seconds: f64) -> Vec<Measurement> {
-        let (started, mut subscribers) = (Instant::now(), Subscribers::new(protocol));
+        let started = Instant::now();
+        let mut subscribers = Subscribers::new(protocol);
         while subscribers.len() < users && started.elapsed() < limit {
             subscribers.add(self.websocket);
             subscribers.poll(false, |_, _| panic!("a subscriber received a message before any was sent"));
@@ -122,7 +124,8 @@ impl Target<'_> {
         rate: u32,
         seconds: f64,
     ) -> Option<Measurement> {
-        let (users, publish) = (subscribers.len(), self.publish);
+        let users = subscribers.len();
+        let publish = self.publish;
         let recipient = |id: usize| Random::new(id as u64).below(users);
         let encode = &|id| publish(&user_name(recipient(id)), &user_body(&id.to_string(), BODY));
         let publisher = Publisher { address: self.address, pid: self.pid, encode, acks: Some(&self.acks), readers: 1 };

@@ -34,13 +34,15 @@ const POLL_MS: i64 = 55_000;
 
 /// Starts a server and measures `users` subscribers at each rate.
 pub(super) fn measure(users: usize, seconds: f64) -> Vec<Measurement> {
-    let (dir, admin) = (TempDir::new(), Credentials::new(ADMIN.0, ADMIN.1));
+    let dir = TempDir::new();
+    let admin = Credentials::new(ADMIN.0, ADMIN.1);
     let server = start(&dir);
     create_parent(&server, Some(&admin));
     let publish = |name: &str, body: &[u8]| {
         with_user_send(Some(name), body, 0, |send| sign::request(send, RequestId(1), false, Some(&admin)))
     };
-    let (pid, address) = (server.pid(), server.broker.as_str());
+    let pid = server.pid();
+    let address = server.broker.as_str();
     let target = Target { pid, websocket: address, address, publish: &publish, acks: Workload::default_sends() };
     let readers = Readers::new((0..users).map(queue_of).collect(), true);
     let measurements = target.measure(readers, users, Duration::MAX, seconds);
@@ -119,7 +121,8 @@ impl Protocol for Readers {
 
     fn greeting(&mut self, user: usize) -> Vec<u8> {
         let mut out = Vec::new();
-        let (token, queue) = (&token(&user_name(user)), QueueRef { topic: TOPIC, queue_id: 0 });
+        let token = &token(&user_name(user));
+        let queue = QueueRef { topic: TOPIC, queue_id: 0 };
         let first = if self.has_tokens { Request::Authenticate { token } } else { Request::MaxOffset(queue) };
         encode::request(&first, RequestId(1), false, &mut out);
         // Spread the first timeouts over the polling interval, as if the users had connected long ago. A short run
@@ -141,7 +144,8 @@ impl Protocol for Readers {
         let response = Response::from_frame(self.frames.get(0, frame).expect("a complete frame"));
         assert!(matches!(response.code, Code::SUCCESS | Code::PULL_NOT_FOUND), "pull failed: {}", response.remark);
         let receipt = response.pull_receipt().expect("a pull response");
-        let (mut records, next) = (receipt.records, receipt.next);
+        let mut records = receipt.records;
+        let next = receipt.next;
         while !records.is_empty() {
             let (record, rest) = Record::parse(records).expect("a valid record");
             on_body(record.body);

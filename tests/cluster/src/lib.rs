@@ -146,13 +146,15 @@ impl World {
         let config = self.as_broker(id).config().clone();
         let mut store = core::mem::replace(self.as_broker(id).store_mut(), MemoryStore::new(0));
         self.kill(id);
-        let (mut bytes, end) = (Vec::new(), store.size().0);
+        let mut bytes = Vec::new();
+        let end = store.size().0;
         while (bytes.len() as u64) < end {
             let at = LogPos(bytes.len() as u64);
             let ReadResult::Ready(slice) = store.read(at, store.verified_len(at, usize::MAX)) else { break };
             bytes.extend_from_slice(&slice);
         }
-        let (segment, log) = (config.segment_size.unwrap_or(1 << 30), LogPos(0)..LogPos(end));
+        let segment = config.segment_size.unwrap_or(1 << 30);
+        let log = LogPos(0)..LogPos(end);
         let inventory =
             StoreInventory { segment, log, checkpoint: None, queues: Vec::new(), light: 0..0, clean: false };
         let mut recovery = Recovery::new(inventory).expect("a supported format").with_raft(config.raft.enabled);
@@ -207,7 +209,8 @@ impl World {
 
     /// Passes a request to a broker without handling the outputs, as a driver does for requests that arrive together.
     pub fn submit(&mut self, broker: usize, request: Request<'_>) -> Admission {
-        let (now, code) = (self.now, request.code());
+        let now = self.now;
+        let code = request.code();
         self.last_opaque += 1;
         let call = Call { code, ..Call::new(TEST, self.last_opaque) };
         self.as_broker(broker).handle_request(now, call, request)
@@ -416,11 +419,13 @@ impl World {
             }
             return;
         };
-        let (dialer_conn, acceptor_conn) = (ConnId(self.next_conn), ConnId(self.next_conn + 1));
+        let dialer_conn = ConnId(self.next_conn);
+        let acceptor_conn = ConnId(self.next_conn + 1);
         self.next_conn += 2;
         let session =
             |conn, accepted| if is_replication { Session::for_replication(conn, accepted) } else { Session::new(conn) };
-        let (dialer_session, acceptor_session) = (session(dialer_conn, false), session(acceptor_conn, true));
+        let dialer_session = session(dialer_conn, false);
+        let acceptor_session = session(acceptor_conn, true);
         self.sockets.insert(
             dialer_conn,
             Socket { node, session: dialer_session, buffer: Vec::new(), peer: acceptor_conn, is_replication },

@@ -25,7 +25,8 @@ pub fn complete_request(code: i32) -> Vec<u8> {
         frame.extend((header.len() as u32).to_be_bytes());
         frame.extend(header.bytes());
         frame.extend(BODY);
-        let (mut frames, mut buf) = (Frames::new(), frame.clone());
+        let mut frames = Frames::new();
+        let mut buf = frame.clone();
         frames.split(&mut buf, MAX_FRAME).expect("a frame");
         let decoded = Request::decode(&frames.get(0, &buf).expect("one"));
         let Some(refusal) = decoded.err().filter(|it| it.code != Code::REQUEST_CODE_NOT_SUPPORTED) else {

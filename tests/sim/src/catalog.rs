@@ -102,7 +102,8 @@ impl World {
     }
 
     pub fn configure_catalog(&self, node: usize, config: &mut BrokerConfig) {
-        (config.follows_catalog, config.auth.inner) = (true, self.inner_credentials());
+        config.follows_catalog = true;
+        config.auth.inner = self.inner_credentials();
         config.creates_catalog = self.logical_broker(node) == self.catalog.first_owner && !self.catalog.is_ready;
     }
 
@@ -142,7 +143,8 @@ impl World {
         let owner = owners.iter().find(|owner| **owner >= broker).or(owners.first()).copied();
         let broker = owner.filter(|_| matches!(action, Action::Set | Action::Delete)).unwrap_or(broker);
         let Some((node, master)) = self.master(broker) else { return };
-        let (row, own) = (master.catalog().get(kind, name).cloned(), master.local_value(kind, name));
+        let row = master.catalog().get(kind, name).cloned();
+        let own = master.local_value(kind, name);
         if item >= SHARED_ITEMS && action != Action::Set && own.is_none() {
             return;
         }
@@ -183,7 +185,8 @@ impl World {
         };
         self.log(|| format!("node {node}: {action:?} {name}: {change:?}"));
         self.catalog.histories[item].changes.push(change);
-        (self.catalog.change_count, self.catalog.agreed) = (self.catalog.change_count + 1, None);
+        self.catalog.change_count += 1;
+        self.catalog.agreed = None;
         self.send_change(node, item, id, action, is_update);
         let is_written = self.running_broker(node).is_some_and(|it| it.catalog().get(kind, name) != row.as_ref());
         self.coverage.hit_if(is_written && owners.len() > 1, "catalog changed while it had two owners");
@@ -223,7 +226,8 @@ impl World {
             (Action::SetOnBroker | Action::DeleteOnBroker, _) => self.operate(node, id, request),
             (Action::Set, Kind::Group | Kind::Topic) => {
                 let entry = |broker| Entry { broker: broker_name(broker), inherits: true, ..Entry::default() };
-                let (definition, entries) = (Some(Text::from_bytes(&body)), self.brokers().map(entry).collect());
+                let definition = Some(Text::from_bytes(&body));
+                let entries = self.brokers().map(entry).collect();
                 let row = Row { definition, entries, ..Row::new(kind, name) }.encode();
                 self.operate(node, id, Request::Catalog(CatalogRequest::Define { row: Body(&row) }));
             }
@@ -271,7 +275,8 @@ impl World {
     /// Notes a producer that starts while an empty NameServer knows only brokers that have lost their stores. None of them
     /// can tell the cluster from a new one.
     pub fn observe_route_request(&mut self, namesrv: usize) {
-        let (producer, cluster) = (self.brokers().end, &self.plan.cluster);
+        let producer = self.brokers().end;
+        let cluster = &self.plan.cluster;
         if let Some(Machine::NameServer(namesrv)) = &self.nodes[namesrv].machine
             && let Some(Machine::Client(client)) = &self.nodes[producer].machine
             && !self.catalog.outdated.is_empty()

@@ -146,7 +146,8 @@ impl World {
         let cluster = &self.plan.cluster;
         if cluster.retention > 0 && !self.is_successor(node) {
             config.retention.reserved_hours = Some(cluster.retention as u32);
-            (config.retention.delete_when, config.retention.interval) = ((1 << 24) - 1, 3_000);
+            config.retention.delete_when = (1 << 24) - 1;
+            config.retention.interval = 3_000;
         }
         if cluster.pull_count > 0 {
             config.max_transfer_count = cluster.pull_count as usize;
@@ -159,7 +160,9 @@ impl World {
         };
         // Every device keeps the default name, as devices that are installed from one image do.
         let default = BrokerConfig::default();
-        (config.name, config.role, config.raft) = (default.name, default.role, default.raft);
+        config.name = default.name;
+        config.role = default.role;
+        config.raft = default.raft;
         config.namesrvs = topology::namesrvs(cluster, edge + 1);
         if self.is_successor(node) {
             config.flush = FlushMode::Sync;
@@ -343,7 +346,8 @@ impl World {
     /// Records that retention deletes the log of `node` below `start`, or has done so on the slave that replaces it.
     pub fn observe_expiry(&mut self, node: usize, start: u64, deleted_parts: &[PartId]) {
         let Some(broker) = self.history_owner(node) else { return };
-        let (is_held, disk) = (self.has_hold(node), self.nodes[node].disk.clone());
+        let is_held = self.has_hold(node);
+        let disk = self.nodes[node].disk.clone();
         let history = self.history(broker);
         history.follow(&disk, start);
         history.expire(start, is_held, &history::kept_positions(&disk, deleted_parts));
@@ -374,7 +378,8 @@ impl World {
         let disk = self.nodes[node].disk.clone();
         if self.history(broker).reconcile(&disk) {
             self.follow_logs();
-            let (before, lost) = (self.oracle.losses, self.count_lost_messages());
+            let before = self.oracle.losses;
+            let lost = self.count_lost_messages();
             self.oracle.losses = lost.max(before);
             if lost > before {
                 self.trace.record_event(self.time, "lost", node, lost - before);

@@ -129,8 +129,8 @@ impl Cluster {
         while self.rate > 0 && self.next_send_at <= end && self.world.violation.is_none() {
             self.run_until(self.next_send_at);
             let config = &self.world.plan.cluster;
-            let (producer, topic) =
-                (self.send_count % config.producers, self.send_count / config.producers % config.topics);
+            let producer = self.send_count % config.producers;
+            let topic = self.send_count / config.producers % config.topics;
             self.world.send(producer as usize, 1, topic * 16);
             self.send_count += 1;
             self.next_send_at += 1_000_000 / self.rate;
@@ -147,7 +147,9 @@ impl Cluster {
                 return world.run_until(end);
             }
             world.run_until(sample_at);
-            let (acked, failed, lost) = (world.stats.acked, world.stats.failed, world.oracle.losses);
+            let acked = world.stats.acked;
+            let failed = world.stats.failed;
+            let lost = world.oracle.losses;
             self.samples.push(Sample { time_ms: sample_at / 1000, acked, failed, lost });
         }
     }
@@ -232,7 +234,8 @@ fn parse_begin(args: &str) -> Result<Plan, String> {
 /// Checks that a simulator action entered by the user, such as a send or a fault, refers to an existing node, producer
 /// and topic.
 fn validate_step(world: &World, step: &Step) -> Result<(), String> {
-    let (config, nodes) = (&world.plan.cluster, world.nodes.len() as u64 - 1);
+    let config = &world.plan.cluster;
+    let nodes = world.nodes.len() as u64 - 1;
     let (name, number, limit) = match step.kind {
         StepKind::Send if step.c / 16 >= config.topics => ("topic", step.c / 16, config.topics),
         kind if kind.is_workload() => ("producer", step.a, config.producers),

@@ -89,7 +89,8 @@ pub const TARGETS: [Target; 11] = [
 
 /// Lets producers name light queues themselves.
 pub fn configure(config: &mut BrokerConfig) {
-    (config.lmq, config.multi_dispatch) = (true, true);
+    config.lmq = true;
+    config.multi_dispatch = true;
 }
 
 /// Returns the index in [`QUEUES`] of the queue called `name`.
@@ -147,7 +148,8 @@ impl World {
     /// 16, plus the `SendFlags` bits.
     pub fn send_light(&mut self, broker: u64, count: u64, target_and_flags: u64) {
         let (Some(node), Some(master)) = (self.light_node(), self.master_of(broker)) else { return };
-        let (first, flags) = ((target_and_flags / 16) as usize % TARGETS.len(), SendFlags(target_and_flags % 16));
+        let first = (target_and_flags / 16) as usize % TARGETS.len();
+        let flags = SendFlags(target_and_flags % 16);
         // A batch alternates between the target and the first target of the same topic.
         let sibling = TARGETS.iter().position(|target| target.topic == TARGETS[first].topic).unwrap_or(first);
         let mut messages = Vec::new();
@@ -233,7 +235,9 @@ impl World {
         if !REQUEST_IDS.contains(&call.opaque) {
             return;
         }
-        let (time, replica, id) = (self.time, self.replica(node), call.opaque);
+        let time = self.time;
+        let replica = self.replica(node);
+        let id = call.opaque;
         let result = match reply {
             Reply::Sent(sent) if sent.code == Code::SUCCESS => match &sent.positions {
                 Positions::One(at) => self.oracle.on_light_ack(time, replica.broker, id, &[*at]),
@@ -263,7 +267,8 @@ impl World {
     fn check_light_pull<L: AsRef<[u8]>>(&mut self, replica: Replica, id: i32, pulled: &PullResponse<L>) -> CheckResult {
         let Some((queue, from)) = self.oracle.take_light_pull(id) else { return Ok(()) };
         let records = self.light_records(&pulled.slices, |_| Some(queue))?;
-        let (next, end) = (pulled.next as u64, pulled.max as u64);
+        let next = pulled.next as u64;
+        let end = pulled.max as u64;
         let pull = LightPull { queue, from, is_gap: pulled.code == Code::PULL_OFFSET_MOVED, next, end, records };
         self.log(|| format!("node {} serves {}: {} {pull:?}", replica.node, QUEUES[queue], pulled.remark));
         self.oracle.check_light_pull(self.time, replica, &pull)
@@ -288,7 +293,8 @@ impl World {
                 };
                 let number = record.body.first_chunk().map(|prefix| u64::from_be_bytes(*prefix)).filter(is_intact);
                 let place = queue_of(&record).and_then(|queue| Some((queue, offset_in(&record, QUEUES[queue])?)));
-                let (position, text) = (record.position.0, record.properties);
+                let position = record.position.0;
+                let text = record.properties;
                 let Some((number, (queue, offset))) = number.zip(place) else {
                     return Err((
                         "DEL-3",

@@ -219,7 +219,8 @@ fn print_coverage(coverage: &Coverage) {
 }
 
 fn run_many(args: &Args) -> Result<(), String> {
-    let (started, next) = (Instant::now(), AtomicU64::new(args.from));
+    let started = Instant::now();
+    let next = AtomicU64::new(args.from);
     let total = Mutex::new((Coverage::default(), 0_u64, 0_u64, Vec::new(), BTreeMap::new(), Instant::now()));
     std::thread::scope(|scope| {
         for _ in 0..args.jobs {
@@ -262,7 +263,8 @@ fn run_many(args: &Args) -> Result<(), String> {
     }
     print_coverage(&coverage);
     let elapsed_ms = started.elapsed().as_millis().max(1) as u64;
-    let (rate, speed) = (seeds * 10_000 / elapsed_ms, seconds * 1000 / elapsed_ms / args.jobs);
+    let rate = seeds * 10_000 / elapsed_ms;
+    let speed = seconds * 1000 / elapsed_ms / args.jobs;
     println!(
         "{seeds} seeds in {} ms: {}.{} seeds/s, {speed} simulated seconds per second on each of {} threads",
         elapsed_ms,
@@ -360,7 +362,8 @@ fn find_detecting_seed(args: &Args, bug: Bug) -> Option<String> {
 /// Returns the first failing seed at or after `from`, within the range that `args` selects.
 #[cfg(feature = "planted")]
 fn first_failing(args: &Args, from: u64) -> Option<u64> {
-    let (next, found) = (AtomicU64::new(from), AtomicU64::new(u64::MAX));
+    let next = AtomicU64::new(from);
+    let found = AtomicU64::new(u64::MAX);
     std::thread::scope(|scope| {
         for _ in 0..args.jobs {
             scope.spawn(|| {
@@ -406,7 +409,8 @@ fn cpu_ms() -> Option<u64> {
 }
 
 fn bench(args: &Args) -> Result<(), String> {
-    let (started, plan) = (Instant::now(), Plan::bench(3600));
+    let started = Instant::now();
+    let plan = Plan::bench(3600);
     let cpu_time = || cpu_ms().unwrap_or_else(|| started.elapsed().as_millis() as u64);
     let mut speeds = [0; 5];
     for speed in &mut speeds {

@@ -94,7 +94,8 @@ impl World {
         if socket.is_half_open {
             return self.cover("write dropped on a half-open connection");
         }
-        let (from, other) = (socket.node, socket.peer);
+        let from = socket.node;
+        let other = socket.peer;
         let Some(to) = self.sockets.get(&other).map(|peer| peer.node) else {
             // The peer no longer has this connection, so its host responds with a reset.
             let closed = self.time + self.plan.cluster.latency;
@@ -109,13 +110,15 @@ impl World {
         if self.is_uplink(from, to) {
             return self.write_uplink((conn, from), (other, to), bytes);
         }
-        let (config, time) = (&self.plan.cluster, self.time);
+        let config = &self.plan.cluster;
+        let time = self.time;
         let Some(socket) = self.sockets.get_mut(&conn) else { return };
         let random = &mut socket.random;
         let max_latency = if time < config.seconds * 1_000_000 { config.latency } else { 200 };
         let mut at = time + random.between(50, max_latency) + self.link_faults.delay(from, to);
-        let (congested, reset, split) =
-            (random.once_in(config.clog), random.once_in(config.reset), random.once_in(config.split));
+        let congested = random.once_in(config.clog);
+        let reset = random.once_in(config.reset);
+        let split = random.once_in(config.split);
         if congested && time < config.seconds * 1_000_000 {
             at += random.between(1_000_000, 10_000_000);
             self.coverage.hit("link congested");
@@ -204,7 +207,8 @@ impl World {
             return;
         }
         self.conn_count += 1;
-        let (local, remote) = (ConnId(2 * self.conn_count), ConnId(2 * self.conn_count + 1));
+        let local = ConnId(2 * self.conn_count);
+        let remote = ConnId(2 * self.conn_count + 1);
         for (conn, node, peer, peer_node) in [(local, node, remote, target), (remote, target, local, node)] {
             let session =
                 if is_replication { Session::for_replication(conn, conn == remote) } else { Session::new(conn) };
@@ -230,7 +234,8 @@ impl World {
                 self.push(self.time + IDLE_TIMEOUT_US, Event::Idle { conn });
             }
         }
-        let (a, b) = (self.address(node), self.address(target));
+        let a = self.address(node);
+        let b = self.address(target);
         self.with(target, |machine, now| machine.connected(now, remote, ConnAddrs::new(a, b)));
         self.with(node, |machine, now| machine.linked(now, link, local, ConnAddrs::new(b, a)));
     }

@@ -276,10 +276,12 @@ pub fn open(cluster: &ClusterConfig, role: Role, disk: &SimFs) -> Result<(Opened
 
 /// Returns the valid records of each non-empty commit log segment, by file name.
 pub fn log_segments(disk: &SimFs) -> BTreeMap<String, Vec<u8>> {
-    let (log, mut segments) = (Path::new(STORE).join("commitlog"), BTreeMap::new());
+    let log = Path::new(STORE).join("commitlog");
+    let mut segments = BTreeMap::new();
     for entry in fs::list(disk, &log).unwrap_or_default() {
         let mut bytes = fs::read(disk, &log.join(&entry.name)).unwrap_or_default();
-        let (mut at, segment_start) = (0, entry.name.parse::<u64>().unwrap_or_default());
+        let mut at = 0;
+        let segment_start = entry.name.parse::<u64>().unwrap_or_default();
         while let ScanResult::Record(record) = record::scan(&bytes[at..], LogPos(segment_start + at as u64)) {
             at += record.size();
         }
@@ -388,7 +390,8 @@ pub fn broker_config(cluster: &ClusterConfig, node: usize, role: Role, address: 
 
 /// Returns the settings of a topic without attributes.
 pub fn topic_config(name: String, queues: i32, perm: i32) -> TopicConfig {
-    let (attributes, filter_type) = (Vec::new(), "SINGLE_TAG".into());
+    let attributes = Vec::new();
+    let filter_type = "SINGLE_TAG".into();
     TopicConfig {
         name,
         read_queues: queues,

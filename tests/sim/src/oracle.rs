@@ -426,7 +426,8 @@ impl Oracle {
         self.set_state(number, SendState::Acked);
         self.probed.extend(self.probes.get(&number));
         let Some(sent) = self.sent.get(&number).cloned() else { return Ok(()) };
-        let (queue_pos, queue) = (reported.queue_pos, reported.queue_pos.at(0));
+        let queue_pos = reported.queue_pos;
+        let queue = reported.queue_pos.at(0);
         let broker = self.broker(queue_pos.broker);
         let same = |ack: &AckRecord| ack.key.is_empty() || ack.key == reported.key;
         if let Some(ack) = broker.acks.get_mut(&reported.position).filter(|ack| same(ack)) {

@@ -372,8 +372,11 @@ pub struct Plan {
 impl ClusterConfig {
     /// Makes the last group a default group whose members disagree.
     fn mix_workers(&mut self, r: &mut Random, has_faults: bool) {
-        (self.groups, self.consumers) = (DEFAULT_GROUP as u64, DEFAULT_GROUP as u64);
-        (self.poppers, self.workers, self.mixed) = (r.between(2, 4), [2, 16][r.below(2) as usize], r.between(1, 2));
+        self.groups = DEFAULT_GROUP as u64;
+        self.consumers = DEFAULT_GROUP as u64;
+        self.poppers = r.between(2, 4);
+        self.workers = [2, 16][r.below(2) as usize];
+        self.mixed = r.between(1, 2);
         self.crashes = if has_faults && r.once_in(2) { 89 } else { 0 };
     }
 }
@@ -490,10 +493,8 @@ impl Plan {
     /// Picks a random subset of the fault kinds, and schedules faults of each kind at a random rate.
     fn add_faults(&mut self, r: &mut Random, severity: u64) {
         let cluster = self.cluster.clone();
-        let (first_broker, nodes) = (
-            cluster.namesrvs,
-            cluster.namesrvs + cluster.brokers + cluster.producers + cluster.consumers + cluster.poppers,
-        );
+        let first_broker = cluster.namesrvs;
+        let nodes = cluster.namesrvs + cluster.brokers + cluster.producers + cluster.consumers + cluster.poppers;
         // The other kinds have their own generators, with separate random streams.
         let is_generated_here =
             |kind: &StepKind| (StepKind::Kill..=StepKind::LoseQueues).contains(kind) || *kind == StepKind::Rot;
@@ -548,7 +549,8 @@ impl Plan {
         let first = cluster.namesrvs + cluster.brokers + cluster.producers + cluster.consumers + cluster.poppers;
         for slave in first..first + cluster.extra_replicas() * cluster.brokers {
             for _ in 0..r.below(3 * severity) {
-                let (at, down) = (r.between(10_000, cluster.seconds * 1000), r.between(1, 20_000));
+                let at = r.between(10_000, cluster.seconds * 1000);
+                let down = r.between(1, 20_000);
                 let (kind, b, c) = match r.below(5 + 2 * cluster.members) {
                     0 => (StepKind::Kill, down, 0),
                     1 => (StepKind::Stop, down, 0),
@@ -572,7 +574,8 @@ impl Plan {
         let r = &mut random;
         for master in self.cluster.namesrvs..self.cluster.namesrvs + self.cluster.brokers * self.cluster.slaves {
             if r.once_in(2) && self.cluster.seconds > 60 {
-                let (at, down) = (r.between(60_000, self.cluster.seconds * 1000), r.between(1, 20_000));
+                let at = r.between(60_000, self.cluster.seconds * 1000);
+                let down = r.between(1, 20_000);
                 self.steps.push(Step { at, kind: StepKind::Wipe, a: master, b: down, c: 0 });
             }
         }
@@ -601,7 +604,9 @@ impl Plan {
                     let kind =
                         StepKind::ALL.iter().copied().find(|kind| kind.name() == name).ok_or_else(invalid_line)?;
                     let mut number = || words.next().and_then(|word| word.parse().ok()).ok_or_else(invalid_line);
-                    let (a, b, c) = (number()?, number()?, number()?);
+                    let a = number()?;
+                    let b = number()?;
+                    let c = number()?;
                     plan.steps.push(Step { at: at.parse().map_err(|_| invalid_line())?, kind, a, b, c });
                 }
             }

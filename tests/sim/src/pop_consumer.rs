@@ -108,8 +108,11 @@ impl PopConsumer {
 
     /// Acks or nacks a message. The request is dropped if there is no connection.
     pub fn finish(&mut self, popped: &PoppedMessage, nack: bool) {
-        let (group, queue) = (group_name(self.group), QueueRef { topic: &popped.topic, queue_id: popped.queue });
-        let (group, receipt, offset) = (&*group, &*popped.receipt, popped.offset);
+        let group = group_name(self.group);
+        let queue = QueueRef { topic: &popped.topic, queue_id: popped.queue };
+        let group = &*group;
+        let receipt = &*popped.receipt;
+        let offset = popped.offset;
         let request = if nack {
             Pop::ChangeInvisible {
                 group,
@@ -135,7 +138,8 @@ impl PopConsumer {
     fn send_request(&mut self, link: usize, request: Pop<'_>) -> Option<RequestId> {
         let conn = self.links[link].conn?;
         self.last_request_id += 1;
-        let (request_id, mut frame) = (RequestId(self.last_request_id), Vec::new());
+        let request_id = RequestId(self.last_request_id);
+        let mut frame = Vec::new();
         encode::request(&Request::Pop(request), request_id, false, &mut frame);
         self.out.push_back(Output::SendFrame { conn, frame });
         Some(request_id)
@@ -158,15 +162,18 @@ impl machine::Machine for PopConsumer {
 
     fn handle_link_failed(&mut self, now: Now, link: LinkId, _reason: &str) {
         let broker_link = &mut self.links[link.0 as usize];
-        (broker_link.dial_at, broker_link.attempt) = (Some(now.mono.plus_ms(BACKOFF_MS)), broker_link.attempt + 1);
+        broker_link.dial_at = Some(now.mono.plus_ms(BACKOFF_MS));
+        broker_link.attempt += 1;
     }
 
     fn handle_closed(&mut self, now: Now, conn: ConnId) {
         let Some(link) = self.links.iter().position(|link| link.conn == Some(conn)) else { return };
-        (self.links[link].conn, self.links[link].dial_at) = (None, Some(now.mono.plus_ms(BACKOFF_MS)));
+        self.links[link].conn = None;
+        self.links[link].dial_at = Some(now.mono.plus_ms(BACKOFF_MS));
         self.links[link].attempt += 1;
         for poll in self.polls.iter_mut().filter(|poll| poll.link == link) {
-            (poll.request_id, poll.due) = (None, now.mono);
+            poll.request_id = None;
+            poll.due = now.mono;
         }
     }
 
@@ -180,13 +187,17 @@ impl machine::Machine for PopConsumer {
         let field = |name| response.field(name).unwrap_or("0");
         // A topic does not exist until its first send, so back off after an error.
         let backoff = if response.field("popTime").is_some() { 0 } else { BACKOFF_MS };
-        (poll.request_id, poll.due) = (None, now.mono.plus_ms(backoff));
-        let (link, requested_topic, mut rest) = (poll.link, poll.topic, response.body);
+        poll.request_id = None;
+        poll.due = now.mono.plus_ms(backoff);
+        let link = poll.link;
+        let requested_topic = poll.topic;
+        let mut rest = response.body;
         let broker = broker_name(self.links[link].broker);
         while let Ok((record, remaining)) = Record::parse(rest) {
             rest = remaining;
-            let (queue, offset, retry) =
-                (record.queue_id, record.queue_offset, u8::from(record.topic.starts_with("%RETRY%")));
+            let queue = record.queue_id;
+            let offset = record.queue_offset;
+            let retry = u8::from(record.topic.starts_with("%RETRY%"));
             let prefix = format!("{offset} {} {} {}", field("popTime"), field("invisibleTime"), field("reviveQid"));
             let origin = properties::get(record.properties, properties::ORIGIN_MESSAGE_ID).and_then(parse_offset_id);
             let attempt = PopAttempt {
@@ -220,7 +231,8 @@ impl machine::Machine for PopConsumer {
                 self.handle_closed(now, conn);
                 continue;
             }
-            let (group, topic) = (group_name(self.group), topic_name(topic));
+            let group = group_name(self.group);
+            let topic = topic_name(topic);
             let tags = if self.group.is_multiple_of(2) { "*" } else { "a || b" };
             let request = Pop::Receive {
                 group: &group,
@@ -299,7 +311,8 @@ impl World {
     fn on_popped(&mut self, node: usize, popped: PoppedMessage) {
         let Role::PopConsumer { group } = self.nodes[node].role else { return };
         self.stats.delivered += 1;
-        let (broker, get) = (self.brokers().start + popped.link, |name| properties::get(&popped.properties, name));
+        let broker = self.brokers().start + popped.link;
+        let get = |name| properties::get(&popped.properties, name);
         let number = popped.body.first_chunk().map(|prefix| u64::from_be_bytes(*prefix));
         let number = number.filter(|number| {
             *number < self.next_message
@@ -329,7 +342,8 @@ impl World {
             &ReportedPosition { queue_pos, position: popped.position, key },
         ) {
             Ok(first) => {
-                let (cluster, healing) = (&self.plan.cluster, self.is_healing());
+                let cluster = &self.plan.cluster;
+                let healing = self.is_healing();
                 let random = &mut self.nodes[node].random;
                 let work = if healing { 1 } else { random.between(0, cluster.work) };
                 let nack = first && !healing && random.once_in(cluster.nack);

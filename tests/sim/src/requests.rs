@@ -77,10 +77,15 @@ impl World {
         let Some(conn) = self.master_conn(node, broker) else { return };
         let number = self.next_message;
         self.next_message += 1;
-        let (key, keys, delay) = (format!("{number:032X}"), format!("k{}", number / 4), delay_ms.to_string());
+        let key = format!("{number:032X}");
+        let keys = format!("k{}", number / 4);
+        let delay = delay_ms.to_string();
         let text = [("UNIQ_KEY", &*key), ("TAGS", tag(number)), ("KEYS", &keys), (properties::TIMER_DELAY_MS, &delay)];
-        let (topic, text, body) = (topic_name(0), properties::encode(text), self.body(number));
-        let (queues, born_at) = (self.plan.cluster.queues, self.nodes[node].wall(self.time));
+        let topic = topic_name(0);
+        let text = properties::encode(text);
+        let body = self.body(number);
+        let queues = self.plan.cluster.queues;
+        let born_at = self.nodes[node].wall(self.time);
         let send = send_request(&topic, queues, (number % queues) as i32, born_at, &text, &body);
         self.stats.sent += 1;
         self.record_clocks();
@@ -110,7 +115,8 @@ impl World {
         let node = self.brokers().end + producer;
         for broker in self.brokers() {
             let Some(conn) = self.master_conn(node, broker) else { continue };
-            let (topic, born_at) = (topic_name(PROBE), self.nodes[node].wall(self.time));
+            let topic = topic_name(PROBE);
+            let born_at = self.nodes[node].wall(self.time);
             let fence = send_request(&topic, self.plan.cluster.queues, 0, born_at, "", b"fence");
             self.request(conn, broker, &fence, Purpose::Fence { since: self.time });
             (0..changes).for_each(|_| self.change_setting(node, conn, broker));
@@ -174,7 +180,8 @@ impl World {
     }
 
     fn request(&mut self, conn: ConnId, broker: usize, request: &Request<'_>, purpose: Purpose) {
-        let (id, mut frame) = (FIRST_REQUEST_ID + self.requests.count, Vec::new());
+        let id = FIRST_REQUEST_ID + self.requests.count;
+        let mut frame = Vec::new();
         self.requests.count += 1;
         self.requests.pending.insert(id, (broker, purpose));
         encode::request(request, RequestId(id), false, &mut frame);
@@ -228,7 +235,8 @@ impl World {
         self.record_check(result);
         if number.is_multiple_of(2) {
             let host = &mut self.nodes[node];
-            let (at, incarnation) = (self.time + host.random.below(delay_ms * 1000), host.incarnation);
+            let at = self.time + host.random.below(delay_ms * 1000);
+            let incarnation = host.incarnation;
             let action = ScheduledAction::Recall { broker, number, handle: sent.recall_handle.into() };
             self.push(at, Event::Work { node, incarnation, action });
         }

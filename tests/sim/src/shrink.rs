@@ -7,7 +7,8 @@ use crate::run_plan;
 /// Simplifies a failing simulation scenario (`plan`) as long as it still violates the guarantee `id`. Returns the
 /// smallest failing scenario found, and the number of scenarios tried.
 pub fn shrink(plan: &Plan, id: &str, mut progress: impl FnMut(&Plan, u32)) -> (Plan, u32) {
-    let (mut best, mut tried) = (plan.clone(), 0);
+    let mut best = plan.clone();
+    let mut tried = 0;
     let mut fails = |plan: &Plan| {
         tried += 1;
         let fails = run_plan(plan.clone(), false).violation.is_some_and(|violation| violation.id == id);

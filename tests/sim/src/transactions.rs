@@ -48,7 +48,8 @@ impl World {
         let number = self.next_message;
         self.next_message += 1;
         let conn = peers[number as usize % peers.len()];
-        let (key, keys) = (format!("{number:032X}"), format!("k{}", number / 4));
+        let key = format!("{number:032X}");
+        let keys = format!("k{}", number / 4);
         let text = [("UNIQ_KEY", &*key), ("TAGS", tag(number)), ("KEYS", &keys), ("TRAN_MSG", "true"), ("PGROUP", "P")];
         let request = Request::Send(SendMessage {
             group: "P",

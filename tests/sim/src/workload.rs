@@ -163,7 +163,8 @@ impl World {
         if self.has_edges() {
             return self.produce(node, count);
         }
-        let (topic, flags) = (topic_and_flags / 16, SendFlags(topic_and_flags % 16));
+        let topic = topic_and_flags / 16;
+        let flags = SendFlags(topic_and_flags % 16);
         if flags.is_transactional() {
             return (0..count).for_each(|_| self.send_half(node, topic));
         }
@@ -190,7 +191,8 @@ impl World {
     /// Makes the producer with index `node` send `count` large messages to topic 0. `size_and_flags` is the body size in
     /// bytes times 16, plus the `SendFlags` bits.
     pub fn send_large(&mut self, node: usize, count: u64, size_and_flags: u64) {
-        let (size, flags) = ((size_and_flags / 16).clamp(8, MAX_BODY), size_and_flags % 16);
+        let size = (size_and_flags / 16).clamp(8, MAX_BODY);
+        let flags = size_and_flags % 16;
         let numbers = self.next_message..self.next_message + count;
         self.large_bodies.extend(numbers.clone().map(|number| (number, size)));
         self.send(node, count, flags);
@@ -201,7 +203,9 @@ impl World {
     }
 
     fn submit_send(&mut self, node: usize, batch: Vec<(u64, OutgoingMessage)>, options: &SendOptions, as_batch: bool) {
-        let (time, now, incarnation) = (self.time, self.nodes[node].now(self.time), self.nodes[node].incarnation);
+        let time = self.time;
+        let now = self.nodes[node].now(self.time);
+        let incarnation = self.nodes[node].incarnation;
         let Some(Machine::Client(client)) = &mut self.nodes[node].machine else { return };
         let topic = topic_of(&batch[0].1.topic);
         let delayed = batch[0].1.properties.contains_key("DELAY").then(|| 1 + batch[0].0 % 4);
@@ -230,8 +234,10 @@ impl World {
         if self.has_edges() {
             return self.subscribe_at_center(node);
         }
-        let (now, cluster) = (self.nodes[node].now(self.time), self.plan.cluster.clone());
-        let (role, incarnation) = (self.nodes[node].role, self.nodes[node].incarnation);
+        let now = self.nodes[node].now(self.time);
+        let cluster = self.plan.cluster.clone();
+        let role = self.nodes[node].role;
+        let incarnation = self.nodes[node].incarnation;
         let mut consumers = Vec::new();
         let Some(Machine::Client(client)) = &mut self.nodes[node].machine else { return };
         for topic in (0..cluster.topics).chain((role == Role::Auditor).then_some(DISCARDED)) {
@@ -408,7 +414,8 @@ impl World {
                 && message.keys().eq([format!("k{}", number / 4).as_str()])
         });
         let (Some(number), true) = (number, intact) else {
-            let (at, offset) = (message.position, message.offset);
+            let at = message.position;
+            let offset = message.offset;
             return self.record_violation(
                 "DEL-3",
                 format!("{queue} offset {offset}, physical offset {at:?}: message differs from what was sent"),
@@ -422,7 +429,8 @@ impl World {
             key: message.message_id.clone(),
         };
         let Role::Consumer { group } = self.nodes[node].role else {
-            let (incarnation, queue) = (self.nodes[node].incarnation, queue.clone());
+            let incarnation = self.nodes[node].incarnation;
+            let queue = queue.clone();
             let action =
                 ScheduledAction::Finish { consumer, queue, message: Box::new(message), number, nack: NackMode::No };
             self.push(self.time + 1000, Event::Work { node, incarnation, action });
@@ -443,7 +451,8 @@ impl World {
         }
         match self.oracle.on_delivery(self.time, group, number, &reported) {
             Ok(first) => {
-                let (cluster, healing) = (&self.plan.cluster, self.is_healing());
+                let cluster = &self.plan.cluster;
+                let healing = self.is_healing();
                 let is_crash = group == cluster.groups as usize && number.checked_rem(cluster.crashes) == Some(0);
                 // A pull consumer does not count its crashes.
                 if is_crash
@@ -452,7 +461,8 @@ impl World {
                     && self.oracle.deliveries(group, number) < 8
                 {
                     self.cover("job killed its consumer");
-                    let (incarnation, action) = (self.nodes[node].incarnation, ScheduledAction::Restart);
+                    let incarnation = self.nodes[node].incarnation;
+                    let action = ScheduledAction::Restart;
                     return self.push(self.time + 1000, Event::Work { node, incarnation, action });
                 }
                 self.coverage.hit_if(cluster.mixed == 2 && group == DEFAULT_GROUP, "members with different filters");
@@ -473,7 +483,8 @@ impl World {
                     (_, true) => NackMode::Once,
                     _ => NackMode::No,
                 };
-                let (incarnation, queue) = (self.nodes[node].incarnation, queue.clone());
+                let incarnation = self.nodes[node].incarnation;
+                let queue = queue.clone();
                 let action = ScheduledAction::Finish { consumer, queue, message: Box::new(message), number, nack };
                 self.push(self.time + work * 1000, Event::Work { node, incarnation, action });
             }
@@ -531,7 +542,8 @@ impl World {
     /// Sends a probe message to every broker to test that it accepts sends, and starts the auditor, which reads back
     /// every topic. Called after all faults are healed.
     pub fn probe(&mut self) {
-        let (first, brokers) = (self.plan.cluster.namesrvs + self.plan.cluster.brokers, self.brokers());
+        let first = self.plan.cluster.namesrvs + self.plan.cluster.brokers;
+        let brokers = self.brokers();
         for broker in brokers {
             let queue = MessageQueue { topic: topic_name(PROBE).into(), broker: broker_name(broker).into(), id: 0 };
             let options = SendOptions { queue: Some(queue), ..SendOptions::default() };

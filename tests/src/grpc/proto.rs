@@ -81,7 +81,8 @@ impl Proto {
     }
 
     fn values(&self, field: u64) -> Vec<Value<'_>> {
-        let (mut rest, mut values) = (&self.0[..], Vec::new());
+        let mut rest = &self.0[..];
+        let mut values = Vec::new();
         while !rest.is_empty() {
             let key = read_varint(&mut rest);
             let len = match key & 7 {

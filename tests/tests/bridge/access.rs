@@ -37,14 +37,16 @@ pub(super) fn assert_received(server: &Server, source: &str, bodies: &[&str]) {
 
 #[test]
 fn missing_permission_pauses_a_topic_until_it_is_granted() {
-    let (center_dir, dir) = (TempDir::new(), TempDir::new());
+    let center_dir = TempDir::new();
+    let dir = TempDir::new();
     let (center, _) = start_with_users(&center_dir);
     admin(&center, "user create shop --password shop-secret");
     admin(&center, "user grant shop --topic prices --actions sub");
 
     // The edge has users of its own and enforces TLS, which its bridge needs no settings for.
     write_certificates(&dir, vec!["127.0.0.1".into()]);
-    let (root, namesrv) = (dir.path().display(), &center.namesrv);
+    let root = dir.path().display();
+    let namesrv = &center.namesrv;
     let settings = format!(
         "{USERS}tls.server.mode=enforcing\ntls.server.certPath={root}/server.pem\ntls.server.keyPath={root}/server.key\n\
          bridge.name=shop\nbridge.to=tcp://{namesrv}\nbridge.out=orders\nbridge.in=prices\n\
@@ -52,7 +54,8 @@ fn missing_permission_pauses_a_topic_until_it_is_granted() {
     );
     let config = write_file(&dir, "edge.conf", &settings);
     let start_edge = || Server::run(&dir, up(&dir, &format!("--config {config}")).env("SKYLARK_LOG", "debug"));
-    let (edge, tls) = (start_edge(), format!("--tls --tls-ca {root}/ca.pem"));
+    let edge = start_edge();
+    let tls = format!("--tls --tls-ca {root}/ca.pem");
     admin(&edge, &format!("topic create prices --queues 1 {tls}"));
     admin(&edge, &format!("topic create orders --queues 1 {tls}"));
     admin(&edge, &format!("produce orders first {tls}"));
@@ -77,7 +80,8 @@ fn missing_permission_pauses_a_topic_until_it_is_granted() {
 
 #[test]
 fn token_file_is_read_again_after_the_token_expires() {
-    let (center_dir, dir) = (TempDir::new(), TempDir::new());
+    let center_dir = TempDir::new();
+    let dir = TempDir::new();
     let (center, config) = start_with_users(&center_dir);
     admin(&center, "user create shops --password unused-password");
     admin(&center, "user grant shops --topic orders --actions pub");
@@ -113,7 +117,8 @@ fn token_file_is_read_again_after_the_token_expires() {
 
 #[test]
 fn token_allows_more_inbound_queues_than_one_connection_can_read() {
-    let (center_dir, dir) = (TempDir::new(), TempDir::new());
+    let center_dir = TempDir::new();
+    let dir = TempDir::new();
     let (center, config) = start_with_users(&center_dir);
     admin(&center, "topic create wide --queues 150");
     admin(&center, "user create shops --password unused-password");
@@ -133,7 +138,8 @@ fn token_allows_more_inbound_queues_than_one_connection_can_read() {
 
 #[test]
 fn standalone_bridge_works_with_the_documented_local_permissions() {
-    let (center_dir, dir) = (TempDir::new(), TempDir::new());
+    let center_dir = TempDir::new();
+    let dir = TempDir::new();
     let (edge, _) = start_with_users(&dir);
     admin(&edge, "user create bridge --password bridge-secret");
     admin(&edge, "user grant bridge --group SKYLARK_BRIDGE_shop --actions sub,create,update");
@@ -163,7 +169,9 @@ fn standalone_bridge_works_with_the_documented_local_permissions() {
 
 #[test]
 fn edge_with_a_mapped_address_starts_offline_fills_its_log_and_sends_it_later() {
-    let (center_dir, dir, link) = (TempDir::new(), TempDir::new(), Link::start());
+    let center_dir = TempDir::new();
+    let dir = TempDir::new();
+    let link = Link::start();
     let center = Server::start(&center_dir, &Options::default());
     center.create_topic("orders", 1);
     link.set_down(true);
@@ -177,7 +185,8 @@ fn edge_with_a_mapped_address_starts_offline_fills_its_log_and_sends_it_later() 
     );
     let edge = Server::run(&dir, &mut up(&dir, &flags));
     edge.create_topic("orders", 1);
-    let (mut conn, body) = (edge.connect(), |number: u8| vec![number; 1 << 20]);
+    let mut conn = edge.connect();
+    let body = |number: u8| vec![number; 1 << 20];
     let is_accepted = |body: &Vec<u8>| conn.send("orders", 0, "", body).expect("a response").is_ok();
     let backlog: Vec<_> = (0..12).map(body).take_while(is_accepted).collect();
     assert!((4..9).contains(&backlog.len()), "the broker accepted {} MiB", backlog.len());

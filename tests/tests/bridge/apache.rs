@@ -35,7 +35,8 @@ impl Center for Apache {
 
 #[test]
 fn apache_loses_nothing_as_the_center_and_its_topics_migrate() {
-    let (java, dir) = (Java::BrokerLatest.prepare(), TempDir::new());
+    let java = Java::BrokerLatest.prepare();
+    let dir = TempDir::new();
     let mut apache = Apache { process: None, namesrv: String::new(), broker: String::new(), java, dir };
     apache.kill_and_restart();
     let victims = [Fault::KillBridge, Fault::KillEdge, Fault::KillCenter];
@@ -49,7 +50,8 @@ fn apache_loses_nothing_as_the_center_and_its_topics_migrate() {
 fn check_migration(apache: &Apache) {
     let dir = TempDir::new();
     let server = Server::start(&dir, &Options::default());
-    let (mut pulled, mut pushed) = (Load::new("pulled"), Load::new("pushed"));
+    let mut pulled = Load::new("pulled");
+    let mut pushed = Load::new("pushed");
     for load in [&mut pulled, &mut pushed] {
         Connection::connect(&apache.broker).expect("connect").create_topic(load.topic, QUEUES);
         server.create_topic(load.topic, QUEUES);
@@ -58,7 +60,8 @@ fn check_migration(apache: &Apache) {
     let exact = |source| Audit { source, lost: 0, duplicates: 0, reordered_queues: 0 };
 
     // Skylark is the local cluster. A second run copies only what is new.
-    let (new, old) = (&server.namesrv, &apache.namesrv);
+    let new = &server.namesrv;
+    let old = &apache.namesrv;
     for total in [500, 600] {
         pulled.send_up_to(total, || apache.master());
         stdout(&format!("bridge -n {new} --bridge-name pull --bridge-to tcp://{old} --bridge-in pulled --drain"));

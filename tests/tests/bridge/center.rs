@@ -30,7 +30,8 @@ fn assert_bodies(server: &Server, topic: &str, expected: &[&str]) {
 
 #[test]
 fn restored_center_repeats_nothing_at_other_edges() {
-    let ([dir, one_dir, two_dir], address) = ([(); 3].map(|()| TempDir::new()), reserve_address("127.0.0.1"));
+    let [dir, one_dir, two_dir] = [(); 3].map(|()| TempDir::new());
+    let address = reserve_address("127.0.0.1");
     let center = start_center(&dir, "store", &address, "");
     center.create_topic("chat", 1);
     let [one, two] = [(&one_dir, "one"), (&two_dir, "two")].map(|(dir, name)| {
@@ -57,7 +58,9 @@ fn restored_center_repeats_nothing_at_other_edges() {
 
 #[test]
 fn renamed_center_resumes_both_directions() {
-    let (dir, edge_dir, address) = (TempDir::new(), TempDir::new(), reserve_address("127.0.0.1"));
+    let dir = TempDir::new();
+    let edge_dir = TempDir::new();
+    let address = reserve_address("127.0.0.1");
     let mut center = start_center(&dir, "store", &address, "--name before");
     create_topics(&center);
     let edge = start_edge(&edge_dir, "shop", &address, "--bridge-out orders --bridge-in prices");
@@ -91,7 +94,8 @@ fn retired_broker_stops_neither_an_online_nor_an_offline_edge() {
         edge.create_topic("prices", 1);
         edge
     };
-    let (online, offline) = (start(&online_dir, "online"), start(&offline_dir, "offline"));
+    let online = start(&online_dir, "online");
+    let offline = start(&offline_dir, "offline");
     stdout(&command("produce inbox 1 --lite online"));
     assert_bodies(&online, "prices", &["1"]);
 
@@ -174,10 +178,13 @@ fn center_moves_to_a_new_cluster_with_another_address_and_broker_name() {
 }
 
 fn move_center(new_name: &str, keeps_address: bool) {
-    let (dir, edge_dir, address) = (TempDir::new(), TempDir::new(), reserve_address("127.0.0.1"));
+    let dir = TempDir::new();
+    let edge_dir = TempDir::new();
+    let address = reserve_address("127.0.0.1");
     let config = write_file(&dir, "center.conf", &format!("{USERS}{TOKENS}"));
     let start = |store, address, name| start_center(&dir, store, address, &format!("--config {config} --name {name}"));
-    let (old, mut new) = (start("old", &address, "broker-a"), start("new", "127.0.0.1:0", new_name));
+    let old = start("old", &address, "broker-a");
+    let mut new = start("new", "127.0.0.1:0", new_name);
     for center in [&old, &new] {
         admin(center, "topic create orders --queues 1");
         admin(center, "topic create prices --queues 1");
@@ -216,7 +223,8 @@ fn move_center(new_name: &str, keeps_address: bool) {
 
 #[test]
 fn start_position_applies_only_to_a_new_mapping() {
-    let (dir, edge_dir) = (TempDir::new(), TempDir::new());
+    let dir = TempDir::new();
+    let edge_dir = TempDir::new();
     let center = start_center(&dir, "store", "127.0.0.1:0", "");
     create_topics(&center);
     send(&center, "orders", b"old");

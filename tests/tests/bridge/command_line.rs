@@ -8,12 +8,15 @@ use super::{run, skylark, stdout, timeout, wait_for_bodies, wait_for_log, write_
 
 #[test]
 fn bridge_drains_serves_metrics_and_is_removed() {
-    let (dir, center_dir, link) = (TempDir::new(), TempDir::new(), Link::start());
+    let dir = TempDir::new();
+    let center_dir = TempDir::new();
+    let link = Link::start();
     let [edge, center] = [&dir, &center_dir].map(|dir| Server::start(dir, &Options::default()));
     let mut load = Load::new("orders");
     edge.create_topic("orders", QUEUES);
     center.create_topic("orders", QUEUES);
-    let (local, remote) = (&edge.namesrv, &center.namesrv);
+    let local = &edge.namesrv;
+    let remote = &center.namesrv;
     let line =
         format!("bridge -n {local} --bridge-name shop --bridge-to tcp://{remote} --bridge-out orders {}", link.flag());
     for total in [0, 1000, 1100] {
@@ -53,7 +56,9 @@ fn resend_delivers_a_bridges_dead_letters_and_leaves_placeholders_pending() {
     let dirs = [(); 3].map(|()| TempDir::new());
     let start =
         |index: usize, limit| Server::start(&dirs[index], &Options::default().with(&["--max-message-size", limit]));
-    let (edge, strict, center) = (start(0, "4096"), start(1, "1024"), start(2, "65536"));
+    let edge = start(0, "4096");
+    let strict = start(1, "1024");
+    let center = start(2, "65536");
     let drain = |edge: &Server, center: &Server, mapping: &str| {
         let line = format!("bridge -n {} --bridge-name shop --bridge-to tcp://{}", edge.namesrv, center.namesrv);
         run(&format!("{line} {mapping} --drain")).status.code()

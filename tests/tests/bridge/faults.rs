@@ -136,7 +136,8 @@ pub fn run(name: &str, center: &mut dyn Center, size: Size, victims: &[Fault]) -
     link.set_center(&center.namesrv());
     create_topics(&center.master());
     let mut edge = Edge::start(&link, victims.contains(&Fault::KillBridge));
-    let (mut outbound, mut inbound) = (Load::new("up"), Load::new("down"));
+    let mut outbound = Load::new("up");
+    let mut inbound = Load::new("down");
     // A lower bound of the bytes that one round adds in each direction, so the link always reaches its stall.
     let round_bytes = BODY_BYTES * (size.messages / faults.len());
     for (round, fault) in (1..).zip(&faults) {

@@ -32,11 +32,13 @@ fn release_tier_center_names_15_unhealthy_edges_of_100() {
 
 fn check_fleet(total: usize, killed: usize, behind: usize) {
     let center = Cluster::builder().settings("edgeBehindMs=5000\n").masters(2).start();
-    let (namesrv, slow_link) = (&center.namesrv.namesrv, Link::start());
+    let namesrv = &center.namesrv.namesrv;
+    let slow_link = Link::start();
     stdout(&format!("topic create orders --queues 1 -n {namesrv}"));
     stdout(&format!("topic create prices --queues 1 -n {namesrv}"));
     slow_link.set_rate(Some(20_000));
-    let (dirs, slow): (Vec<_>, _) = ((0..total).map(|_| TempDir::new()).collect(), killed..killed + behind);
+    let dirs: Vec<_> = (0..total).map(|_| TempDir::new()).collect();
+    let slow = killed..killed + behind;
     let start = |(n, dir)| {
         let link = if slow.contains(&n) { slow_link.flag() } else { String::new() };
         let mappings = "--max-log-bytes 32M --bridge-out orders --bridge-in prices";
@@ -80,7 +82,8 @@ fn check_fleet(total: usize, killed: usize, behind: usize) {
 #[test]
 fn report_survives_a_restart_and_stays_text() {
     const REPORT_EDGE: i32 = 190_018;
-    let (dir, text) = (TempDir::new(), "\u{1b}[2J\u{202e}\"} 1\nforged 1");
+    let dir = TempDir::new();
+    let text = "\u{1b}[2J\u{202e}\"} 1\nforged 1";
     let center = Server::start(&dir, &Options::default());
     let topics = [json!({ "source": text, "error": text.repeat(2) })];
     let report = json!({ "name": "shop", "version": "1.0", "error": text, "lost": 7, "topics": topics });

@@ -87,7 +87,8 @@ impl Link {
     /// Makes both directions stall after `bytes` more bytes in one of them, usually in the middle of a frame.
     pub fn stall_after(&self, bytes: usize, counts_uploads: bool) {
         let mut state = self.shared.lock();
-        (state.budget, state.counts_uploads) = (Some(bytes), counts_uploads);
+        state.budget = Some(bytes);
+        state.counts_uploads = counts_uploads;
     }
 
     pub fn wait_for_stall(&self) {

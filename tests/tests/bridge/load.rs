@@ -48,7 +48,8 @@ impl Load {
             while self.acknowledged.len() < total {
                 let count = BATCH_MESSAGES.min(total - self.acknowledged.len()) as u64;
                 let numbers = self.next..self.next + count;
-                (self.next, self.batches) = (numbers.end, self.batches + 1);
+                self.next = numbers.end;
+                self.batches += 1;
                 let entries: Vec<u8> = numbers.clone().flat_map(batch_entry).collect();
                 conn.start_send_batch(self.topic, (self.batches % QUEUES) as i32, &entries).ok()?;
                 conn.read_response().ok().filter(|response| response.code == 0)?;
@@ -75,7 +76,8 @@ impl Load {
     }
 
     pub fn audit(&self, source: &str, destination: &str) -> Audit {
-        let (originals, copies) = (self.read(source), self.read(destination));
+        let originals = self.read(source);
+        let copies = self.read(destination);
         let stored: HashSet<u64> = originals.iter().flatten().copied().collect();
         assert!(self.acknowledged.iter().all(|number| stored.contains(number)), "the source lost a message");
         // The queue and index of each message's first copy.

@@ -33,7 +33,8 @@ fn a_center_with_default_settings_names_the_group_that_stops_sends() {
 
 /// Fills `broker` through a bridge, while `office` does not read the bridged topic and `tryout` does not read another.
 fn pause_and_resume(center: &Cluster, broker: &Server, kind: &str) {
-    let (namesrv, mut conn) = (&center.namesrv.namesrv, broker.connect());
+    let namesrv = &center.namesrv.namesrv;
+    let mut conn = broker.connect();
     let mut routes = Connection::connect(namesrv).expect("connect to the NameServer");
     for (group, topic) in [("tryout", "other"), ("office", "sales")] {
         conn.create_topic(topic, 1);

@@ -30,7 +30,9 @@ impl Center {
         let dir = TempDir::new();
         write_certificates(&dir, vec!["127.0.0.1".into(), "center.invalid".into()]);
         let path = |name| dir.join(name).display().to_string();
-        let (cert, key, flags) = (path("server.pem"), path("server.key"), flags(&path("ca.pem")));
+        let cert = path("server.pem");
+        let key = path("server.key");
+        let flags = flags(&path("ca.pem"));
         let server = Server::run(&dir, &mut up(&dir, &format!("--tls-cert {cert} --tls-key {key} {flags}")));
         let line = format!("gateway --json --listen 127.0.0.1:0 --allow 127.0.0.1 --namesrv {}", server.namesrv);
         Self { gateway: Server::run(&dir, &mut skylark(&line)), ca: path("ca.pem"), server, dir }
@@ -51,7 +53,8 @@ impl Center {
 
     /// Starts an edge whose bridge copies the topics `NAME-out` and `NAME-in`.
     fn start_edge(&self, name: &str, to: &str, configure: impl FnOnce(&mut Command)) -> Edge {
-        let (dir, topics) = (TempDir::new(), [format!("{name}-out"), format!("{name}-in")]);
+        let dir = TempDir::new();
+        let topics = [format!("{name}-out"), format!("{name}-in")];
         let [outbound, inbound] = &topics;
         for topic in &topics {
             self.server.create_topic(topic, 1);
@@ -68,7 +71,8 @@ impl Center {
 
     /// Sends a message of `len` bytes each way, and checks that both arrive.
     fn exchange(&self, edge: Edge, len: usize) -> String {
-        let (body, [outbound, inbound]) = (Random::new(len as u64).bytes(len), &edge.topics);
+        let body = Random::new(len as u64).bytes(len);
+        let [outbound, inbound] = &edge.topics;
         send(&edge.server, outbound, &body);
         send(&self.server, inbound, &body);
         for (server, topic) in [(&self.server, outbound), (&edge.server, inbound)] {
@@ -120,7 +124,8 @@ fn every_transport_carries_the_largest_message_both_ways() {
 
 #[test]
 fn proxy_carries_only_the_remote_connections() {
-    let (center, link) = (Center::start(), Link::start());
+    let center = Center::start();
+    let link = Link::start();
     link.require_authorization(AUTHORIZATION);
     link.set_center(&center.server.namesrv);
     let proxy = format!("http://shop:p%40ss-secret@{}", link.address);

@@ -312,7 +312,9 @@ fn bad_body(random: &mut Random, _: &str) -> (Vec<u8>, Expect) {
 fn bad_topic(random: &mut Random, _: &str) -> (Vec<u8>, Expect) {
     let long = "t".repeat(128 + random.below(500));
     let topics = ["", "..", "a/b", "a b", "TBW102", "\u{0}", &long];
-    let (mut topic, mut queues, mut perm) = ("bad", "4", "6");
+    let mut topic = "bad";
+    let mut queues = "4";
+    let mut perm = "6";
     match random.below(3) {
         0 => topic = random.pick(&topics),
         1 => queues = random.pick(&["-1", "99999999", "2147483647", "x", ""]),

@@ -60,7 +60,8 @@ async fn fail_and_resend(cli: Cli<'_>) {
     let producer = client.producer("shop").expect("a producer");
     for (key, body) in &bodies {
         let mut message = OutgoingMessage::new("orders", body.clone());
-        (message.tag, message.keys) = (Some("fruit".into()), vec![(*key).into()]);
+        message.tag = Some("fruit".into());
+        message.keys = vec![(*key).into()];
         message.properties.insert("color".into(), "red".into());
         producer.send(message).await.expect("send");
     }

@@ -81,7 +81,8 @@ async fn drain_moves_what_it_cannot_wait_for_and_survives_crashes() {
     assert_eq!(owed(cli, "broker-1", kinds), [3, 1, 1, 2, 1, 2]);
     let producer = Client::connect(cli.namesrv).await.expect("connect").producer("p").expect("a producer");
     let timer = || producer.send_recallable(OutgoingMessage::new("later", "e").delay(Duration::from_hours(1)));
-    let (recalled, moved) = (timer().await.expect("send"), timer().await.expect("send"));
+    let recalled = timer().await.expect("send");
+    let moved = timer().await.expect("send");
     producer.recall(&recalled.0, &recalled.1).await.expect("recall");
 
     let dead_lettered_at = || {
@@ -188,15 +189,19 @@ async fn drain_of_a_raft_group_under_load_loses_and_reorders_nothing() {
         client.consumer("timers", "delayed"),
         client.reader("inbox").lite("bob"),
     ];
-    let (total, mut tasks) = (tokio::sync::watch::Sender::new(usize::MAX), Vec::new());
+    let total = tokio::sync::watch::Sender::new(usize::MAX);
+    let mut tasks = Vec::new();
     for builder in consumers {
         let consumer = builder.from(StartFrom::First).start().expect("a consumer");
         tasks.push(tokio::spawn(receive_all(consumer, total.subscribe())));
     }
-    let (mut drain, mut sent, mut is_done) = (None, 0, false);
+    let mut drain = None;
+    let mut sent = 0;
+    let mut is_done = false;
     while !is_done {
         is_done = sent > 50 && drain.get_or_insert_with(|| Running::start(cli, "g")).is_done();
-        let (message, delay) = (|topic| OutgoingMessage::new(topic, sent.to_string()), sent as u64 % 30 * 100);
+        let message = |topic| OutgoingMessage::new(topic, sent.to_string());
+        let delay = sent as u64 % 30 * 100;
         for message in [
             message("keyed").by("d"),
             message("inbox").lite("ann"),
@@ -219,7 +224,8 @@ async fn drain_of_a_raft_group_under_load_loses_and_reorders_nothing() {
 
 /// Returns the numbers in the order of their first delivery, once there are `total`.
 async fn receive_all(mut consumer: Consumer, mut total: tokio::sync::watch::Receiver<usize>) -> Vec<usize> {
-    let (mut seen, mut numbers) = (BTreeSet::new(), Vec::new());
+    let mut seen = BTreeSet::new();
+    let mut numbers = Vec::new();
     while numbers.len() < *total.borrow() {
         tokio::select! {
             _ = total.changed() => {}

@@ -80,7 +80,8 @@ async fn history_moves_with_its_times_and_no_group_receives_it_again() {
 #[test]
 fn drain_pauses_at_the_log_limit_of_the_target_and_resumes_without_repeats() {
     let cluster = Cluster::builder().settings(SMALL_SEGMENTS).start_namesrv();
-    let (target, source) = (cluster.start_broker("broker-0", "maxLogBytes=4M"), cluster.start_broker("broker-1", ""));
+    let target = cluster.start_broker("broker-0", "maxLogBytes=4M");
+    let source = cluster.start_broker("broker-1", "");
     let cli = Cli { namesrv: &cluster.namesrv.namesrv, brokers: 2, user: None };
     wait_for_brokers(cli, "broker-0,broker-1");
     cli.text("topic create audit --queues 1 --retention forever --broker broker-1");

@@ -138,7 +138,8 @@ fn move_keys(has_catalog: bool) {
     }
     cli.text("topic create t --queues 1 --broker a");
     cli.text("group create g");
-    let (stale, path) = (Sender::new(cli.namesrv), "/topics/t?orderKey=1");
+    let stale = Sender::new(cli.namesrv);
+    let path = "/topics/t?orderKey=1";
     assert_eq!(stale.send("t", "1"), "a0");
     a.connect().commit("g", "t", 0, 0);
 

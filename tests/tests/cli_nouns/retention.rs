@@ -54,7 +54,8 @@ fn describe_shows_the_size_and_the_retention_in_effect() {
     cli.wait_until("topic describe audit", "/brokers/1/broker", "broker-1");
     assert_eq!(storage(cli, "audit", "retentionBytes"), [1 << 20; 2]);
     assert_eq!(storage(cli, "audit", "keptBytes"), [0, 0]);
-    let (bytes, oldest) = (storage(cli, "audit", "bytes"), storage(cli, "audit", "oldestStoredAt"));
+    let bytes = storage(cli, "audit", "bytes");
+    let oldest = storage(cli, "audit", "oldestStoredAt");
     assert!(bytes[0] == 0 && bytes[1].as_u64() > Some(0) && oldest[0].is_null() && oldest[1].is_i64());
 
     cli.text("topic update audit --retention-size 3M --broker broker-0");
@@ -144,7 +145,8 @@ fn status_warns_before_history_fills_the_log() {
 
 #[test]
 fn commands_warn_about_a_slave_that_cannot_copy_kept_messages() {
-    let (cluster, address) = (Cluster::builder().masters(1).start(), reserve_address("127.0.0.1"));
+    let cluster = Cluster::builder().masters(1).start();
+    let address = reserve_address("127.0.0.1");
     let port = address.replace("127.0.0.1:", "");
     let master = cluster.start_broker("a", &format!("{CAP}haSlaves=127.0.0.1\nhaListenPort={port}"));
     let cli = Cli { namesrv: &cluster.namesrv.namesrv, brokers: 2, user: None };

@@ -119,12 +119,16 @@ pub(crate) fn run_until_crash(
     history: &Mutex<History>,
     crash: impl FnOnce(Server),
 ) {
-    let (count, crashed) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let count = AtomicUsize::new(0);
+    let crashed = AtomicBool::new(false);
     let broker = server.broker.clone();
     let (reached, wait) = channel();
     std::thread::scope(|scope| {
         for connection in 0..CONNECTIONS {
-            let (broker, count, crashed, reached) = (&broker, &count, &crashed, reached.clone());
+            let broker = &broker;
+            let count = &count;
+            let crashed = &crashed;
+            let reached = reached.clone();
             let mut random = Random::new(seed ^ connection as u64);
             scope.spawn(move || {
                 // The connection fails if the server has already crashed, which the other threads' sends can trigger.

@@ -51,7 +51,8 @@ pub struct Cluster {
 impl Cluster {
     /// Prepares the containers that `describe` returns. Returns `None` if the test is skipped.
     pub fn new(describe: fn(&TempDir) -> Vec<Container>) -> Option<Self> {
-        let (network, dir) = (Network::new(MAX_CONTAINERS)?, TempDir::new());
+        let network = Network::new(MAX_CONTAINERS)?;
+        let dir = TempDir::new();
         let containers = describe(&dir);
         fs::create_dir(dir.join("root")).expect("create the mount point");
         Some(Self { network, processes: containers.iter().map(|_| None).collect(), containers, dir })

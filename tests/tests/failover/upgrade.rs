@@ -141,7 +141,8 @@ pub fn build_release(release: &str) -> PathBuf {
     static BUILD: Mutex<()> = Mutex::new(());
     let _only_build = BUILD.lock().unwrap_or_else(PoisonError::into_inner);
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(release);
-    let (archive, program) = (dir.join("source.tar"), dir.join("target/debug/skylark"));
+    let archive = dir.join("source.tar");
+    let program = dir.join("target/debug/skylark");
     let run = |command: &mut Command| {
         assert!(
             command.status().is_ok_and(|status| status.success()),
@@ -162,7 +163,8 @@ pub fn build_release(release: &str) -> PathBuf {
 
 /// Creates a topic with a lite, a delayed and a timer message and a consumer offset. Creates and deletes another topic.
 fn change_state(group: &Cluster, leader: usize, round: usize) {
-    let (topic, deleted) = (format!("kept-{round}"), format!("deleted-{round}"));
+    let topic = format!("kept-{round}");
+    let deleted = format!("deleted-{round}");
     let mut conn = group.node(leader).connect();
     conn.create_topic(&deleted, 1);
     conn.call_ok(DELETE_TOPIC, &[("topic", &deleted)]);

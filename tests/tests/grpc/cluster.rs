@@ -16,7 +16,8 @@ const UNAUTHORIZED: i64 = 40100;
 fn two_brokers(settings: &str) -> (Server, Server, Cluster) {
     let cluster = Cluster::builder().shared_settings(settings).start();
     let [a, b] = ["a", "b"].map(|name| cluster.start_broker(name, ""));
-    let (client, namesrv) = (admin(&cluster.namesrv.namesrv), &cluster.namesrv.namesrv);
+    let client = admin(&cluster.namesrv.namesrv);
+    let namesrv = &cluster.namesrv.namesrv;
     wait_for("both brokers", TIMEOUT, || {
         brokers_of(&client, "DefaultCluster", namesrv).ok().filter(|brokers| brokers.len() == 2)
     });
@@ -70,7 +71,8 @@ fn every_server_is_a_valid_endpoint() {
         let _telemetry = open_telemetry(&client, "both");
         call_ok(&client, "Heartbeat", &Proto::new().int(2, 1));
 
-        let (id, at_b) = (format!("A{index}"), Client::connect(&b.broker));
+        let id = format!("A{index}");
+        let at_b = Client::connect(&b.broker);
         call_ok(&client, "EndTransaction", &commit("both", &send_ok(&at_b, "both", &id, &transactional())));
         assert_eq!(receive_ids(&at_b, "g", "both"), [id]);
     }

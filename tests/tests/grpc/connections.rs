@@ -88,7 +88,8 @@ fn messages_of_a_canceled_receive_are_available_at_once() {
     let tmp = TempDir::new();
     let server = start(&tmp, Options::default(), "");
     server.create_topic(TOPIC, 1);
-    let (client, request) = (Client::connect(&server.broker), |group| requests::receive(group, TOPIC, HOUR_MS, 20_000));
+    let client = Client::connect(&server.broker);
+    let request = |group| requests::receive(group, TOPIC, HOUR_MS, 20_000);
     // The calls of a connection start in order, so the poll is suspended once the later call has been answered.
     let poll = client.begin("ReceiveMessage", &request("waiting"));
     assert_eq!(client.call("QueryRoute", &requests::route(TOPIC, &server.broker)).code(), OK);

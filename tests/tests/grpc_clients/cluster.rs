@@ -97,7 +97,8 @@ impl<'a> Context<'a> {
     }
 
     fn create_topic(&self, message_type: &str, queues: u32, masters: &[String]) {
-        let (queues, attributes) = (queues.to_string(), format!("+message.type={message_type}"));
+        let queues = queues.to_string();
+        let attributes = format!("+message.type={message_type}");
         let fields = [
             ("topic", self.name.as_str()),
             ("defaultTopic", "TBW102"),

@@ -32,7 +32,8 @@ fn assert_dead_lettered(cx: &Context<'_>, receipt: &Value, body: &str) {
 
 pub(super) fn only_unacknowledged_message_is_redelivered(cx: &Context<'_>) {
     cx.set_up_on_one_master("NORMAL", 4);
-    let (consumer, producer) = (cx.open("simple"), cx.open("producer"));
+    let consumer = cx.open("simple");
+    let producer = cx.open("producer");
     producer.send(&cx.message("acknowledged", json!({})));
     let first = consumer.receive(10);
     // The acknowledgment uses the receipt handle that this call returns.
@@ -51,7 +52,8 @@ pub(super) fn only_unacknowledged_message_is_redelivered(cx: &Context<'_>) {
 
 pub(super) fn tag_filter_compares_tags_exactly(cx: &Context<'_>) {
     cx.set_up_on_one_master("NORMAL", 1);
-    let (consumer, producer) = (cx.open_with("simple", &json!({"tags": "Aa || paid"})), cx.open("producer"));
+    let consumer = cx.open_with("simple", &json!({"tags": "Aa || paid"}));
+    let producer = cx.open("producer");
     producer.send(&cx.message("no tag", json!({})));
     // `Aa` and `BB` have the same hash.
     for tag in ["BB", "Aa", "other", "paid"] {
@@ -86,7 +88,8 @@ pub(super) fn consumers_receive_from_three_topics(cx: &Context<'_>) {
     for part in &parts {
         producer.send(&part.message(&part.name, json!({})));
     }
-    let (push, simple) = (parts[0].open_with("push", &arguments), parts[1].open_with("simple", &arguments));
+    let push = parts[0].open_with("push", &arguments);
+    let simple = parts[1].open_with("simple", &arguments);
     assert_eq!(sorted(bodies(&push.consume(3))), topics);
     // The Go client picks a topic at random, and waits if that is empty, so each topic always has a message.
     let mut missing = topics.to_vec();
@@ -159,7 +162,8 @@ pub(super) fn ordered_lite_group_receives_its_lite_topics_in_order(cx: &Context<
 
 /// Returns a push consumer's deliveries from the lite topics `a` and `b`. Its listener fails `a1` once.
 fn consume_two_lite_topics(cx: &Context<'_>) -> [Vec<Value>; 2] {
-    let (consumer, producer) = (cx.open("litePush"), cx.open("producer"));
+    let consumer = cx.open("litePush");
+    let producer = cx.open("producer");
     for lite in ["a", "b"] {
         consumer.call("subscribeLite", json!({"lite": lite}));
     }
@@ -174,7 +178,8 @@ fn consume_two_lite_topics(cx: &Context<'_>) -> [Vec<Value>; 2] {
 
 pub(super) fn lite_simple_consumer_receives_its_lite_topic(cx: &Context<'_>) {
     set_up_lite(cx, false);
-    let (consumer, producer) = (cx.open("liteSimple"), cx.open("producer"));
+    let consumer = cx.open("liteSimple");
+    let producer = cx.open("producer");
     consumer.call("subscribeLite", json!({"lite": "a"}));
     for (lite, body) in [("other", "other"), ("a", "a0"), ("a", "a1")] {
         producer.send(&cx.message(body, json!({"lite": lite})));
@@ -196,7 +201,8 @@ fn members(cx: &Context<'_>) -> Vec<String> {
 
 pub(super) fn admin_commands_list_clients_until_they_close(cx: &Context<'_>) {
     cx.set_up("NORMAL");
-    let (consumer, producer) = (cx.open_with("push", &json!({"tags": "paid"})), cx.open("producer"));
+    let consumer = cx.open_with("push", &json!({"tags": "paid"}));
+    let producer = cx.open("producer");
     producer.send(&cx.message("hello", json!({"tag": "paid"})));
     consumer.consume(1);
     let ids = wait_for("the consumer to register with every master", TIMEOUT, || {

@@ -84,7 +84,8 @@ impl Driver {
             }
             lock(&routes).clear();
         });
-        let (next_id, next_slot) = (AtomicUsize::new(1), AtomicUsize::new(0));
+        let next_id = AtomicUsize::new(1);
+        let next_slot = AtomicUsize::new(0);
         Self { client, child, stdin, channels, next_id, startup_slots: Default::default(), next_slot, home }
     }
 
@@ -126,7 +127,8 @@ impl Driver {
     }
 
     fn channel(&self) -> (usize, Receiver<Value>) {
-        let (id, (sender, receiver)) = (self.next_id.fetch_add(1, Ordering::Relaxed), mpsc::channel());
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        let (sender, receiver) = mpsc::channel();
         lock(&self.channels).insert(id, sender);
         (id, receiver)
     }

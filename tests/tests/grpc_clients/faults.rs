@@ -58,7 +58,8 @@ impl<'a> Workload<'a> {
         let simple_group = format!("{}-simple", cx.name);
         cx.create_group(&simple_group, json!({}));
         let open = |kind, overrides| retry("a client's start", || cx.driver.open(cx.arguments(kind, &overrides)));
-        let (producer, push) = (open("producer", Value::Null), open("push", Value::Null));
+        let producer = open("producer", Value::Null);
+        let push = open("push", Value::Null);
         let simple = open("simple", json!({"group": simple_group}));
         let (missing_in_push, missing_in_simple) = Default::default();
         let mut workload = Self { cx, producer, push, simple, missing_in_push, missing_in_simple, held: None, sent: 0 };

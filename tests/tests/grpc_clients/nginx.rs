@@ -16,7 +16,8 @@ pub(super) struct Nginx {
 
 impl Nginx {
     pub(super) fn start(broker: &str, upstream_options: &str) -> Self {
-        let (dir, [address, tls_address]) = (TempDir::new(), ["127.0.0.1"; 2].map(reserve_address));
+        let dir = TempDir::new();
+        let [address, tls_address] = ["127.0.0.1"; 2].map(reserve_address);
         write_certificates(&dir, vec!["127.0.0.1".into()]);
         let temp_paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|it| format!("{it}_temp_path {it};"));
         let config = format!(

@@ -24,7 +24,8 @@ fn stored_bodies(cx: &Context<'_>) -> Vec<String> {
 
 pub(super) fn all_fields_reach_grpc_and_remoting_consumers(cx: &Context<'_>) {
     cx.set_up("NORMAL");
-    let (consumer, producer) = (cx.open("simple"), cx.open("producer"));
+    let consumer = cx.open("simple");
+    let producer = cx.open("producer");
     let properties = json!({"region": "欧洲", "note": "a b=c"});
     let fields = json!({"tag": "paid", "keys": ["k1", "k2"], "properties": properties});
     // The Python client rounds times down to seconds.
@@ -97,7 +98,8 @@ pub(super) fn largest_message_is_delivered(cx: &Context<'_>) {
 
 pub(super) fn delayed_message_is_delivered_unless_recalled(cx: &Context<'_>) {
     cx.set_up("DELAY");
-    let (consumer, producer) = (cx.open("push"), cx.open("producer"));
+    let consumer = cx.open("push");
+    let producer = cx.open("producer");
     let mut deliver_at = 0;
     // Producers rotate through the queues, so these messages reach every master.
     for _ in 0..5 {
@@ -116,7 +118,8 @@ pub(super) fn delayed_message_is_delivered_unless_recalled(cx: &Context<'_>) {
 
 pub(super) fn only_committed_transactions_are_delivered(cx: &Context<'_>) {
     cx.set_up("TRANSACTION");
-    let (consumer, producer) = (cx.open("push"), cx.open("producer"));
+    let consumer = cx.open("push");
+    let producer = cx.open("producer");
     let send = |body: &str| {
         let transaction = producer.call("begin", json!({}));
         let message = cx.message(body, json!({"properties": {"order": "7"}}));

@@ -56,7 +56,8 @@ fn operator(server: &Server) -> String {
 fn token_reaches_no_other_users_messages() {
     let tmp = TempDir::new();
     let server = start_with_inboxes(&tmp);
-    let (alice, bob) = (bearer(&tmp, "alice", "10m"), bearer(&tmp, "bob", "10m"));
+    let alice = bearer(&tmp, "alice", "10m");
+    let bob = bearer(&tmp, "bob", "10m");
     let mut bobs_inbox = stream(&server.broker, "/topics/inbox/bob", &[&bob]);
     post(&server.namesrv, "/topics/inbox/bob", &[ADMIN], b"for bob").ok();
     assert_eq!(bobs_inbox.body(), "for bob");
@@ -138,7 +139,8 @@ fn token_reaches_no_other_users_messages() {
 fn bad_credentials_are_refused_and_streams_end_with_their_access() {
     let tmp = TempDir::new();
     let server = start_with_inboxes(&tmp);
-    let (address, path) = (&server.namesrv, "/topics/inbox/alice");
+    let address = &server.namesrv;
+    let path = "/topics/inbox/alice";
     let alice = bearer(&tmp, "alice", "10m");
     let (unsigned, _) = alice.rsplit_once('.').expect("a JWT");
     let (_, claims) = unsigned.rsplit_once('.').expect("a JWT");
@@ -206,7 +208,8 @@ fn other_websites_cannot_use_a_server_without_users() {
     let tmp = TempDir::new();
     let server = start(&tmp, "", &["--origin", "https://app.example"]);
     server.create_topic("t", 1);
-    let (address, operator) = (&server.namesrv, operator(&server));
+    let address = &server.namesrv;
+    let operator = operator(&server);
     let own_origin = format!("Origin: http://{address}");
     let cases: [(&[&str], u16); 11] = [
         (&["Origin: https://evil.example", "Content-Type: text/plain"], 403),

@@ -7,7 +7,8 @@ use super::{TIMEOUT, resume};
 
 /// Starts a broker, and waits until the NameServer lists it.
 fn start_broker(cluster: &Cluster, name: &str, settings: &str) -> Server {
-    let (broker, namesrv) = (cluster.start_broker(name, settings), &cluster.namesrv.namesrv);
+    let broker = cluster.start_broker(name, settings);
+    let namesrv = &cluster.namesrv.namesrv;
     let path = format!("/topics/TBW102?broker={name}");
     wait_for("the broker to register", TIMEOUT, || (get(namesrv, &path, &[]).status == 307).then_some(()));
     broker
@@ -97,7 +98,8 @@ fn lite_topic_is_unavailable_while_its_broker_is_down() {
 #[test]
 fn stream_ends_when_its_leader_steps_down_and_resumes_on_the_next() {
     let mut group = Cluster::raft(3);
-    let (namesrv, path) = (group.namesrv.namesrv.clone(), "/topics/inbox/alice");
+    let namesrv = group.namesrv.namesrv.clone();
+    let path = "/topics/inbox/alice";
     let old = group.leader();
     let [leader, follower] = [old, (old + 1) % 3].map(|id| group.node(id).broker.clone());
     Connection::connect(&leader).expect("connect to the leader").create_topic("inbox", 1);

@@ -240,7 +240,8 @@ fn group_page(stage: &mut Stage) -> GroupDiagnosis {
 }
 
 fn check(cases: &[Case]) {
-    let (mut mismatches, mut rule_tests) = (Vec::new(), Vec::new());
+    let mut mismatches = Vec::new();
+    let mut rule_tests = Vec::new();
     for (name, arrange, minutes, expected) in cases {
         let expected: Vec<_> = expected.split('|').map(str::trim).collect();
         let mut stage = Stage::new();

@@ -100,13 +100,17 @@ impl Stage {
         for id in 1..=3 {
             world.broker(&[0], |config| {
                 config.retention.min_open_ms = min_open_ms;
-                (config.name, config.raft.group, config.raft.enabled, config.raft.id) =
-                    ("a".into(), "a".into(), true, id);
+                config.name = "a".into();
+                config.raft.group = "a".into();
+                config.raft.enabled = true;
+                config.raft.id = id;
                 config.raft.members = (1..=3).map(|id| (id as u64, address(id).to_string())).collect();
             });
         }
         world.broker(&[0], |config| {
-            (config.name, config.segment_size, config.max_log_bytes) = ("b".into(), Some(5 << 20), 15 << 20);
+            config.name = "b".into();
+            config.segment_size = Some(5 << 20);
+            config.max_log_bytes = 15 << 20;
             config.retention.min_open_ms = min_open_ms;
         });
         assert_eq!([world.client(&[0]), world.client(&[0])], [PRODUCER, OPERATOR]);
@@ -154,18 +158,20 @@ impl Stage {
     }
 
     pub fn subscribe(&mut self, (group, topic, tags): (&str, &str, &str), mode: Mode, handler: Handler) -> usize {
-        let (node, now) = (self.world.client(&[0]), self.world.now);
-        let (mut options, mut handling) = (
-            SubscribeOptions { tags: tags.into(), from: StartFrom::First, ..SubscribeOptions::default() },
-            Handling::default(),
-        );
+        let node = self.world.client(&[0]);
+        let now = self.world.now;
+        let mut options = SubscribeOptions { tags: tags.into(), from: StartFrom::First, ..SubscribeOptions::default() };
+        let mut handling = Handling::default();
         match mode {
             Mode::Pull => {}
             Mode::Custom => options.allocation = Allocation::Own,
             Mode::Pop => options.allocation = Allocation::Pop,
             Mode::Ordered => options.ordered = true,
             Mode::Broadcast => options.broadcast = true,
-            Mode::Worker => (handling.concurrency, handling.lease) = (32, Some(10_000)),
+            Mode::Worker => {
+                handling.concurrency = 32;
+                handling.lease = Some(10_000);
+            }
         }
         self.world
             .as_client(node)
@@ -232,8 +238,10 @@ impl Stage {
                 continue;
             };
             for received in batch {
-                let (client, message) = (self.world.as_client(node), received.to_message());
-                let (text, mut policy) = (message.text().expect("text"), RetryPolicy::default());
+                let client = self.world.as_client(node);
+                let message = received.to_message();
+                let text = message.text().expect("text");
+                let mut policy = RetryPolicy::default();
                 match (self.handlers[&node], text) {
                     (Handler::Hangs, _) | (Handler::HangsOnPoison, "poison") => continue,
                     (Handler::Fails, _) | (Handler::FailsPoison, "poison") => {}
@@ -252,7 +260,9 @@ impl Stage {
     }
 
     fn scrape(&mut self, node: usize) {
-        let (is_up, now, mut metrics) = (self.world.nodes[node].is_some(), self.world.now, Metrics::default());
+        let is_up = self.world.nodes[node].is_some();
+        let now = self.world.now;
+        let mut metrics = Metrics::default();
         while is_up && node > 0 && self.world.as_broker(node).collect(now, &mut metrics) {}
         let text = format!("up{{job=\"skylark\"}} {}\n{}", u8::from(is_up), metrics.text());
         for (series, value) in

@@ -77,7 +77,9 @@ impl Cell {
 
 #[test]
 fn every_pair_of_member_kinds_runs_each_message_once_or_is_reported() {
-    let (java, cluster, lines) = (Java::Cases5.prepare(), Cluster::builder().masters(1).start(), Lines::default());
+    let java = Java::Cases5.prepare();
+    let cluster = Cluster::builder().masters(1).start();
+    let lines = Lines::default();
     let cli = Cli { namesrv: &cluster.namesrv.namesrv, brokers: 1, user: None };
     cli.wait_until("status", "/brokers/0/state", "up");
     for topic in ["one", "two"] {
@@ -92,7 +94,8 @@ fn every_pair_of_member_kinds_runs_each_message_once_or_is_reported() {
         }
     }
 
-    let (home, mut npm) = (cluster.dir.path(), Command::new("node"));
+    let home = cluster.dir.path();
+    let mut npm = Command::new("node");
     npm.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/mixed_groups/members.mjs"));
     let grpc = GrpcClient::Node.program(&GrpcClient::Node.project().join("members.mjs")).command(home);
     let mut hosts =
@@ -101,7 +104,8 @@ fn every_pair_of_member_kinds_runs_each_message_once_or_is_reported() {
     // The Java members start last, because pops leave their former queues alone for a while.
     for (at, host) in hosts.iter_mut().enumerate() {
         for (cell, member) in cells.iter().flat_map(|cell| [(cell, 0), (cell, 1)]) {
-            let (kind, (topic, tag)) = (cell.kinds[member], CASES[cell.case].1[member]);
+            let kind = cell.kinds[member];
+            let (topic, tag) = CASES[cell.case].1[member];
             if ["grpc", "java"].iter().position(|it| *it == kind).map_or(0, |index| index + 1) == at {
                 let input = host.0.stdin.as_mut().expect("stdin is piped");
                 writeln!(input, "{kind} {} {topic} {tag}", cell.group).expect("the host is running");
@@ -112,7 +116,8 @@ fn every_pair_of_member_kinds_runs_each_message_once_or_is_reported() {
     }
 
     // The first round waits for the last rebalances, in which Apache's client can repeat messages.
-    let (mut conn, sound) = (cluster.node(0).connect(), || cells.iter().filter(|cell| !cell.has_conflict()));
+    let mut conn = cluster.node(0).connect();
+    let sound = || cells.iter().filter(|cell| !cell.has_conflict());
     for round in ["first", "second"] {
         for (topic, tag) in [("one", "a"), ("one", "b"), ("two", "a")] {
             for queue in 0..QUEUES {

@@ -74,13 +74,15 @@ pub fn check_consumers(history: &History, violations: &mut Violations) {
     }
     for ((_, queue), mut handlings) in queues {
         handlings.sort_by_key(|handling| handling.start_ns);
-        let (mut busy_until_ns, mut next_offset) = (i64::MIN, 0);
+        let mut busy_until_ns = i64::MIN;
+        let mut next_offset = 0;
         for &Handling { consumer, position: (_, offset), start_ns, end_ns, .. } in handlings {
             let failed_if =
                 |failed: bool| failed.then(|| format!("consumer {consumer}, queue {queue}, offset {offset}"));
             violations.add("two consumers handled a queue at once (ORD-4)", failed_if(start_ns < busy_until_ns));
             violations.add("an orderly consumer skipped a message (ORD-4)", failed_if(offset > next_offset));
-            (busy_until_ns, next_offset) = (busy_until_ns.max(end_ns), next_offset.max(offset + 1));
+            busy_until_ns = busy_until_ns.max(end_ns);
+            next_offset = next_offset.max(offset + 1);
         }
     }
 }
@@ -115,7 +117,8 @@ fn check_canceled<'a>(history: &History, delivered: impl Iterator<Item = &'a Str
 /// a legitimate second delivery. The broker is at fault only if a message has more deliveries than deferred records.
 pub fn check_deliveries(store: &Path, violations: &mut Violations) {
     // Both maps count records by destination topic and message id.
-    let (mut deferred, mut delivered) = (BTreeMap::<_, usize>::new(), BTreeMap::<_, usize>::new());
+    let mut deferred = BTreeMap::<_, usize>::new();
+    let mut delivered = BTreeMap::<_, usize>::new();
     scan_log(store, |record| {
         // A timer message that arrives after its delivery time is stored directly. It has no `REAL_TOPIC`, and is not
         // the delivery of a deferred record.

@@ -129,7 +129,8 @@ impl Load {
     pub fn start_at(java: JavaClient, namesrv: &str, dir: &TempDir, seed: u64) -> Self {
         let arguments = [namesrv, USER, SECRET, &(seed as i64).to_string()];
         let mut run = java.with_tls(Some(&dir.join("ca.pem"))).start(dir.path(), &arguments);
-        let (commands, history) = (run.take_stdin(), Arc::<Mutex<History>>::default());
+        let commands = run.take_stdin();
+        let history = Arc::<Mutex<History>>::default();
         let shared = Arc::clone(&history);
         let reader = std::thread::spawn(move || {
             while let Some(event) = run.next_report() {

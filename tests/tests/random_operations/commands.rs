@@ -104,7 +104,8 @@ impl Trial {
     }
 
     pub(super) fn draw_mishap(&mut self) -> Mishap {
-        let (node, delay) = (self.random.pick(&self.servers.running()), self.draw_delay());
+        let node = self.random.pick(&self.servers.running());
+        let delay = self.draw_delay();
         match self.random.below(12) {
             0 => Mishap::Repeated,
             1 => Mishap::Killed(delay),
@@ -144,7 +145,8 @@ impl Trial {
         } else {
             vec![line.to_owned()]
         };
-        let (is_undisturbed, mut is_done) = (matches!(mishap, Mishap::None | Mishap::Repeated), true);
+        let is_undisturbed = matches!(mishap, Mishap::None | Mishap::Repeated);
+        let mut is_done = true;
         if lines.len() > 1 && self.random.one_in(2) {
             self.servers.log(&format!("# forgotten: {}", lines.remove(self.random.below(lines.len()))));
             is_done = false;

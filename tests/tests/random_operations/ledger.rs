@@ -55,7 +55,9 @@ pub struct Ledger {
 
 impl Ledger {
     pub fn begin_step(&mut self, number: usize) {
-        (self.step, self.is_unplanned, self.may_reorder) = (number, false, false);
+        self.step = number;
+        self.is_unplanned = false;
+        self.may_reorder = false;
     }
 
     pub fn sent_count(&self) -> usize {
@@ -64,7 +66,8 @@ impl Ledger {
 
     pub fn record(&mut self, event: &Value) {
         let text = |name: &str| event[name].as_str().unwrap_or_default();
-        let (body, client) = (text("body"), text("client"));
+        let body = text("body");
+        let client = text("client");
         let [sender, kind, key, number] = body.split(' ').collect::<Vec<_>>()[..] else { return };
         match text("kind") {
             "acked" => self.sent.push(Sent {
@@ -108,7 +111,8 @@ impl Ledger {
 
     /// Records that a step has destroyed what `broker` stored from message `start` on. Returns whether that was anything.
     pub fn destroy(&mut self, broker: &str, start: usize) -> bool {
-        (self.is_unplanned, self.may_reorder) = (true, true);
+        self.is_unplanned = true;
+        self.may_reorder = true;
         let now = std::time::UNIX_EPOCH.elapsed().expect("the clock is after 1970");
         self.destroyed_at.insert(broker.into(), now.as_millis() as u64);
         let mut is_loss = false;

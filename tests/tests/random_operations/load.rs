@@ -24,7 +24,8 @@ pub struct Load {
 
 impl Load {
     pub fn start(&mut self, java: &JavaClient, servers: &Servers, features: &Features) {
-        let (namesrvs, kinds) = (servers.namesrvs(), KINDS.join(","));
+        let namesrvs = servers.namesrvs();
+        let kinds = KINDS.join(",");
         let ca = if features.tls { servers.dir.join("ca.pem") } else { "".into() };
         let mut node = Command::new("node");
         node.args(["tests/random_operations/clients.mjs", &namesrvs]).arg(&ca).args([
@@ -42,8 +43,9 @@ impl Load {
             };
             let mut process =
                 command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(open()).spawn().expect("start the clients");
-            let (stdout, ledger, mut log) =
-                (process.stdout.take().expect("stdout is piped"), Arc::clone(&self.ledger), open());
+            let stdout = process.stdout.take().expect("stdout is piped");
+            let ledger = Arc::clone(&self.ledger);
+            let mut log = open();
             std::thread::spawn(move || {
                 for line in BufReader::new(stdout).lines().map_while(Result::ok) {
                     let event = serde_json::from_str(&line).unwrap_or_default();

@@ -48,7 +48,8 @@ impl Servers {
         let dir = TempDir::new();
         write_certificates(&dir, vec![LOOPBACK.into()]);
         std::os::unix::fs::symlink(binary(), dir.join("skylark")).expect("link the binary");
-        let (path, users) = (dir.path().display(), if features.users { USERS } else { "" });
+        let path = dir.path().display();
+        let users = if features.users { USERS } else { "" };
         let tls = format!("tls.server.certPath={path}/server.pem\ntls.server.keyPath={path}/server.key\n");
         let limit = if features.retention { MAX_LOG_BYTES } else { 0 };
         let mut servers = Self {
@@ -69,7 +70,8 @@ impl Servers {
     }
 
     pub fn add(&mut self, broker: &str, role: Role) -> usize {
-        let (address, replication_port) = (reserve_address(LOOPBACK), reserve_port(&[LOOPBACK]));
+        let address = reserve_address(LOOPBACK);
+        let replication_port = reserve_port(&[LOOPBACK]);
         self.nodes.push(Node {
             role,
             broker: broker.into(),

@@ -31,10 +31,13 @@ impl SlowLink {
         let [namesrv, broker] =
             listeners.each_ref().map(|listener| listener.local_addr().expect("address").to_string());
         assert_eq!(broker.len(), fixture.server.broker.len(), "routes are rewritten in place");
-        let (counts, is_down) = ([(); 2].map(|()| Arc::new(AtomicUsize::new(0))), Arc::new(AtomicBool::new(false)));
-        let (targets, mut tasks) = ([&fixture.server.namesrv, &fixture.server.broker], JoinSet::new());
+        let counts = [(); 2].map(|()| Arc::new(AtomicUsize::new(0)));
+        let is_down = Arc::new(AtomicBool::new(false));
+        let targets = [&fixture.server.namesrv, &fixture.server.broker];
+        let mut tasks = JoinSet::new();
         for ((listener, target), count) in listeners.into_iter().zip(targets.map(String::clone)).zip(counts.clone()) {
-            let (rewrite, is_down) = ([fixture.server.broker.clone(), broker.clone()], is_down.clone());
+            let rewrite = [fixture.server.broker.clone(), broker.clone()];
+            let is_down = is_down.clone();
             tasks.spawn(async move {
                 while let Ok((inbound, _)) = listener.accept().await {
                     count.fetch_add(1, Ordering::SeqCst);
@@ -114,7 +117,8 @@ async fn outage_is_reported_and_trouble_clears_without_a_message() {
 #[tokio::test]
 async fn refused_connection_is_reported_with_its_reason() {
     let Fixture { client, server, _dir } = Fixture::start(1).await;
-    let (mut events, address) = (client.connection_events(), server.namesrv.clone());
+    let mut events = client.connection_events();
+    let address = server.namesrv.clone();
     server.kill();
     while timed(events.next()).await != Some(ConnectionEvent::Disconnected { address: address.clone() }) {}
     assert_eq!(client.admin().topics().await.expect_err("the server is gone").kind, ErrorKind::NoNameServer);

@@ -74,7 +74,9 @@ fn settings(namesrv: &str) -> ClientConfig {
 }
 
 async fn produce(producer: &Producer) -> Result<(), ClientError> {
-    let (topic, body, properties) = ("jobs".to_owned(), b"plain".to_vec(), BTreeMap::new());
+    let topic = "jobs".to_owned();
+    let body = b"plain".to_vec();
+    let properties = BTreeMap::new();
     let plain = OutgoingMessage { topic, body, tag: None, keys: vec!["k".to_owned()], properties, flag: 0 };
     let options = SendOptions { queue: None, oneway: false, timeout: None, retries: None };
     let SendResult { status, message_id: _, offset_message_id: _, queue, offset } =
@@ -105,7 +107,8 @@ async fn inspect(admin: &Admin) -> Result<(), ClientError> {
     let configs: Vec<TopicConfig> = admin.topic_configs(&brokers[0].name).await?;
     let jobs = configs.into_iter().find(|config| config.name == "jobs").expect("the topic exists");
     admin.create_topic(jobs, None).await?;
-    let _: (Vec<String>, Vec<(String, String)>) = (admin.topics().await?, admin.broker_info(&brokers[0].name).await?);
+    let _: Vec<String> = admin.topics().await?;
+    let _: Vec<(String, String)> = admin.broker_info(&brokers[0].name).await?;
     let QueueRange { queue: _, min: _, max: _, last_update: _ } = admin.topic_stats("jobs").await?.remove(0);
     assert_eq!(admin.query_messages("jobs", "k", false, Unix(0)..=Unix(i64::MAX), 1).await?.len(), 1);
     Ok(())

@@ -18,9 +18,12 @@ async fn run_uses_exactly_the_given_concurrency() {
     assert_eq!(invalid.expect_err("no handler could run").kind, ErrorKind::Usage);
 
     let (finished, mut counts) = mpsc::unbounded_channel();
-    let (running, barrier) = (Arc::new(AtomicUsize::new(0)), Arc::new(Barrier::new(4)));
+    let running = Arc::new(AtomicUsize::new(0));
+    let barrier = Arc::new(Barrier::new(4));
     let run = consumer.run_with(RunOptions::default().concurrency(4), move |_, _| {
-        let (running, barrier, finished) = (running.clone(), barrier.clone(), finished.clone());
+        let running = running.clone();
+        let barrier = barrier.clone();
+        let finished = finished.clone();
         async move {
             let count = running.fetch_add(1, Ordering::SeqCst) + 1;
             barrier.wait().await;
@@ -113,7 +116,8 @@ async fn joining_member_takes_over_buffered_messages_without_duplicates() {
     let (handled, mut jobs) = mpsc::unbounded_channel();
     let gate = Arc::new(Semaphore::new(0));
     let handler = |member: char| {
-        let (handled, gate) = (handled.clone(), gate.clone());
+        let handled = handled.clone();
+        let gate = gate.clone();
         move |job: skylark::client::Delivery, _| {
             handled.send((number(&job), member)).expect("the test is running");
             let gate = gate.clone();

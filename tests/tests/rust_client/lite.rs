@@ -74,16 +74,21 @@ async fn expect(reader: &mut Consumer, body: &str, offset: u64) {
 #[tokio::test(flavor = "multi_thread")]
 async fn token_reader_keeps_its_position_through_refresh_expiry_and_restart() {
     let TokenServer { server, dir } = TokenServer::start();
-    let (is_offline, calls) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-    let (has_recovered, config) = (Arc::new(AtomicBool::new(false)), dir.join("broker.conf"));
+    let is_offline = Arc::new(AtomicBool::new(false));
+    let calls = Arc::new(AtomicUsize::new(0));
+    let has_recovered = Arc::new(AtomicBool::new(false));
+    let config = dir.join("broker.conf");
     let provider = TokenProvider::new({
         let has_recovered = has_recovered.clone();
-        let (is_offline, calls, config) = (is_offline.clone(), calls.clone(), config.clone());
+        let is_offline = is_offline.clone();
+        let calls = calls.clone();
+        let config = config.clone();
         move || {
             // The first token that is fetched after the outage lasts until the end of the test.
             let short_ttl = if calls.fetch_add(1, Ordering::SeqCst) == 0 { "3s" } else { "1s" };
             let ttl = if has_recovered.load(Ordering::SeqCst) { "1h" } else { short_ttl };
-            let (is_offline, config) = (is_offline.load(Ordering::SeqCst), config.clone());
+            let is_offline = is_offline.load(Ordering::SeqCst);
+            let config = config.clone();
             async move {
                 if is_offline {
                     return Err("the identity provider is down".into());
@@ -124,7 +129,8 @@ async fn token_reader_keeps_its_position_through_refresh_expiry_and_restart() {
 #[test]
 fn cli_uses_tokens_and_lite_topics_and_warns_of_a_gap() {
     let server = TokenServer::start();
-    let (token, name) = (issue(&server.dir.join("broker.conf"), "1h"), lite_name(SUBJECT));
+    let token = issue(&server.dir.join("broker.conf"), "1h");
+    let name = lite_name(SUBJECT);
     let file = server.dir.join("token");
     std::fs::write(&file, &token).expect("write the token");
     let run = |line: &str, environment: &[(&str, &str)]| {
@@ -184,7 +190,8 @@ async fn gap_callback_runs_before_the_next_message_and_lite_groups_keep_order() 
     let worker = fixture.client.consumer("workers", "jobs").lite_topics(["a"]).start().expect("a consumer");
     worker.set_lite_topics(["b", "a"]).expect("valid names");
     let done = Arc::new(Mutex::new(Vec::new()));
-    let (results, is_suspended) = (done.clone(), Arc::new(AtomicBool::new(false)));
+    let results = done.clone();
+    let is_suspended = Arc::new(AtomicBool::new(false));
     let run = worker.run_with(RunOptions::default().concurrency(8), move |job, _| {
         if number(&job) == 3 && !is_suspended.swap(true, Ordering::SeqCst) {
             job.suspend(std::time::Duration::from_millis(50));

@@ -51,11 +51,13 @@ async fn release_tier_programs_that_depend_on_the_client_by_git_url_send_consume
 
 /// Builds the programs in `dir`, and returns the directory of their binaries.
 fn build(dir: &Path) -> PathBuf {
-    let (repository, package) = (dir.join("repository"), dir.join("package"));
+    let repository = dir.join("repository");
+    let package = dir.join("package");
     let commit = commit_sources(&repository);
     fs::create_dir_all(package.join("src/bin")).expect("create the package");
     for program in PROGRAMS.map(|path| Path::new("..").join(path)) {
-        let (source, copy) = (fs::read(&program).expect("read a program"), program.file_name().expect("a file name"));
+        let source = fs::read(&program).expect("read a program");
+        let copy = program.file_name().expect("a file name");
         let copy = package.join("src/bin").join(copy);
         if !fs::read(&copy).is_ok_and(|previous| previous == source) {
             fs::write(copy, source).expect("copy a program");

@@ -9,7 +9,8 @@ const PRIORITY: &str = "_SYS_MSG_PRIORITY_";
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pop_consumer_receives_the_highest_priority_first() {
     let fixture = Fixture::start(4).await;
-    let (client, broker) = (&fixture.client, &fixture.server.broker);
+    let client = &fixture.client;
+    let broker = &fixture.server.broker;
     let configs = client.admin().topic_configs(broker).await.expect("the topics");
     let jobs = configs.into_iter().find(|config| config.name == "jobs").expect("the topic");
     let attributes = vec![("message.type".into(), "PRIORITY".into())];

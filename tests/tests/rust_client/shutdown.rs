@@ -13,11 +13,13 @@ use tokio::sync::{Semaphore, mpsc};
 /// Starts four handlers and drops the future of `run`. Each handler publishes its job to `results` once the returned
 /// gate has a permit.
 async fn start_four_handlers(client: &Client, consumer: &Consumer) -> Arc<Semaphore> {
-    let (gate, producer) = (Arc::new(Semaphore::new(0)), client.producer("out").expect("a producer"));
+    let gate = Arc::new(Semaphore::new(0));
+    let producer = client.producer("out").expect("a producer");
     let (started, mut starts) = mpsc::unbounded_channel();
     let handlers_gate = gate.clone();
     let run = consumer.run_with(RunOptions::default().concurrency(4), move |job, _| {
-        let (gate, producer) = (handlers_gate.clone(), producer.clone());
+        let gate = handlers_gate.clone();
+        let producer = producer.clone();
         started.send(()).expect("only four handlers start");
         async move {
             drop(gate.acquire().await?);
@@ -101,7 +103,12 @@ async fn handler_that_outlasts_the_timeout_is_canceled_without_using_up_a_retry(
 #[tokio::test]
 async fn close_completes_sends_that_wait_for_capacity_and_refuses_later_ones() {
     let fixture = Fixture::start(1).await;
-    let client = fixture.connect(|config| (config.max_sends, config.max_message_size) = (1, 2048)).await;
+    let client = fixture
+        .connect(|config| {
+            config.max_sends = 1;
+            config.max_message_size = 2048;
+        })
+        .await;
     let producer = client.producer("p").expect("a producer");
     let split_batch = vec![OutgoingMessage::new("jobs", vec![b'x'; 600]); 12];
     let sends = join_all((0..20).map(|_| producer.send(OutgoingMessage::new("jobs", "x"))));

@@ -137,7 +137,8 @@ fn token_is_refreshed_on_its_connection_and_ends_parked_pulls_at_expiry() {
     let mut guessing = server.connect();
     assert_eq!((0..20).take_while(|_| guessing.call(AUTHENTICATE, &[], b"guess").is_ok()).count(), 8);
 
-    let (mut phone, mut laptop) = (connect(&server.broker, &alice), connect(&server.broker, &alice));
+    let mut phone = connect(&server.broker, &alice);
+    let mut laptop = connect(&server.broker, &alice);
     assert_refused(&authenticate(&mut server.connect(), &alice), FLOW_CONTROL, "maxSubjectConnections");
     assert_refused(&authenticate(&mut laptop, &bob), NO_PERMISSION, "subject differs");
     assert_refused(&send(&mut laptop, "bob"), NO_PERMISSION, "Topic:inbox/bob");
@@ -189,7 +190,8 @@ fn token_is_refreshed_on_its_connection_and_ends_parked_pulls_at_expiry() {
 #[test]
 fn tokens_work_in_a_raft_cluster_and_through_the_gateway() {
     let tmp = TempDir::new();
-    let (config, dir) = (write_config(&tmp, "raftElectionTimeoutMs=1000\n"), tmp.join("cluster").display().to_string());
+    let config = write_config(&tmp, "raftElectionTimeoutMs=1000\n");
+    let dir = tmp.join("cluster").display().to_string();
     let args = ["cluster", &config, "--preset", "raft", "--dir", &dir, "--namesrv", "127.0.0.1:0", "--origin", ORIGIN];
     let cluster = Server::start_node(&tmp, &args);
     create_role(&cluster.namesrv);
@@ -238,7 +240,9 @@ fn keys_are_fetched_over_https_only_from_a_trusted_server() {
     let jwk = json!({ "kty": "OKP", "crv": "Ed25519", "kid": "k", "x": base64_url(key.public_key_raw()) });
     std::fs::create_dir(tmp.join("www")).expect("create the directory");
     std::fs::write(tmp.join("www/jwks.json"), json!({ "keys": [jwk] }).to_string()).expect("write the key set");
-    let (www, cert, cert_key) = (path("www"), path("server.pem"), path("server.key"));
+    let www = path("www");
+    let cert = path("server.pem");
+    let cert_key = path("server.key");
     let args = ["namesrv", "--listen", "127.0.0.1:0", "--www", &www, "--tls-cert", &cert, "--tls-key", &cert_key];
     let issuer = Server::start_node(&tmp, &args);
 
@@ -262,7 +266,8 @@ fn keys_are_fetched_over_https_only_from_a_trusted_server() {
 #[test]
 fn incomplete_token_settings_fail_at_startup_with_the_remedy() {
     let tmp = TempDir::new();
-    let (path, store) = (tmp.join("bad.conf").display().to_string(), tmp.join("store").display().to_string());
+    let path = tmp.join("bad.conf").display().to_string();
+    let store = tmp.join("store").display().to_string();
     for (settings, remedy) in [
         (
             format!("tokenSecret={SECRET}\ntokenRole=web"),
@@ -291,7 +296,8 @@ fn mutated_tokens_and_claims_are_refused_or_valid() {
     const CLAIMS: &str = r#"{"sub":"a_b","iss":"https://id.example","aud":["mq"],"exp":1700000600,"nbf":1.7e9}"#;
     const SEED: u64 = 1;
     println!("seed {SEED}");
-    let (mut random, mut accepted) = (Random::new(SEED), 0);
+    let mut random = Random::new(SEED);
+    let mut accepted = 0;
     for original in TOKENS.lines().chain([CLAIMS, r#"{"read":["rooms/a","b/c"],"write":["rooms/a"]}"#]) {
         assert!(check_token(original.as_bytes()), "{original}");
         for _ in 0..400 {
@@ -344,14 +350,16 @@ fn room_is_lost_at_a_refresh_and_a_disconnect_outlasts_a_restart() {
 
 #[test]
 fn absence_of_the_key_set_is_temporary() {
-    let (tmp, silent) = (TempDir::new(), std::net::TcpListener::bind("127.0.0.1:0").expect("a free port"));
+    let tmp = TempDir::new();
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let config = write_config(
         &tmp,
         &format!("tokenIssuer=https://id.example\ntokenJwks=http://{}/\n", silent.local_addr().expect("an address")),
     );
     let server = Server::start(&tmp, &Options::default().with(&["-c", &config]));
     drop(silent);
-    let (mut stream, mut status) = (TcpStream::connect(&server.broker).expect("connect"), [0; 12]);
+    let mut stream = TcpStream::connect(&server.broker).expect("connect");
+    let mut status = [0; 12];
     let token = TOKENS.lines().nth(1).expect("an RS256 token");
     let request = format!("GET /topics/a HTTP/1.1\r\nHost: 127.0.0.1\r\nAuthorization: Bearer {token}\r\n\r\n");
     stream.write_all(request.as_bytes()).and_then(|()| stream.read_exact(&mut status)).expect("a response");

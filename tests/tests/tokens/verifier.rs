@@ -18,7 +18,8 @@ static VERIFIER: LazyLock<Verifier> = LazyLock::new(|| {
     // Tests run in their package's directory, and the fuzzer in the repository's root.
     let paths = ["golden/jwks.json", "tests/golden/jwks.json"];
     let jwks = paths.into_iter().find(|path| std::path::Path::new(path).exists()).expect("the key set").into();
-    let (secret, issuer) = (token_secret(SECRET).expect("a valid secret"), "https://id.example".into());
+    let secret = token_secret(SECRET).expect("a valid secret");
+    let issuer = "https://id.example".into();
     Verifier::new(&TokenConfig { secret, jwks, issuer, audience: "mq".into(), ..TokenConfig::default() })
         .expect("valid")
 });

@@ -186,7 +186,9 @@ impl JsHost {
                 writer.text(&format_address(store_host));
                 writer.text(&body_error.as_ref().map(ToString::to_string).unwrap_or_default());
             }
-            let (times, start, len) = (message.reconsume_times, body_range.start, body_range.len());
+            let times = message.reconsume_times;
+            let start = body_range.start;
+            let len = body_range.len();
             writer.numbers.extend_from_slice(&[
                 *offset as f64,
                 born.0 as f64,

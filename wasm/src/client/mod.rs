@@ -102,7 +102,8 @@ impl Driver {
     /// Creates a client. It does not connect until it is used.
     #[wasm_bindgen(constructor)]
     pub fn new(options: &Options, host: Host) -> Result<Self, JsValue> {
-        let (timeout, seed) = (options.timeout() as u64, options.seed());
+        let timeout = options.timeout() as u64;
+        let seed = options.seed();
         let config = ClientConfig {
             connect_timeout: timeout,
             request_timeout: timeout,
@@ -557,7 +558,9 @@ fn to_js_error(error: &ClientError) -> JsValue {
         ErrorKind::Usage | ErrorKind::TooLarge | ErrorKind::BatchTooLarge | ErrorKind::Closed => "usage",
         _ => "other",
     };
-    let (code, code_name, retryable) = (error.code(), error.name(), error.retryable());
+    let code = error.code();
+    let code_name = error.name();
+    let retryable = error.retryable();
     ErrorInfo { kind, code, code_name, message: &error.message, retryable }.to_js()
 }
 

@@ -81,8 +81,10 @@ mod tests {
     #[test]
     fn only_the_ids_of_lite_topics_are_removed() {
         let queue = |topic: &str| MessageQueue { topic: topic.into(), broker: "a".into(), id: 0 };
-        let (plain, lite) = (queue("orders"), queue("%LMQ%$inbox$ann"));
-        let (reader, member) = (ConsumerId(1), ConsumerId(2));
+        let plain = queue("orders");
+        let lite = queue("%LMQ%$inbox$ann");
+        let reader = ConsumerId(1);
+        let member = ConsumerId(2);
         let mut ids = QueueIds::default();
         ids.add_lite_member(member);
         let assigned = [ids.insert(member, &plain), ids.insert(reader, &lite), ids.insert(member, &lite)];

@@ -272,7 +272,8 @@ impl<M: WasmMachine, H: Host<M::Event> + ?Sized> DriverHandle<M, H> {
     pub(crate) fn with_machine(&self, action: MachineFn<'_, M>) {
         let closed: Vec<Conn> = {
             let mut state = self.0.state.borrow_mut();
-            let (now, mut closing) = (now(), Vec::new());
+            let now = now();
+            let mut closing = Vec::new();
             action(&mut state.machine, now);
             state.retry_blocked(now, &mut closing);
             closing.iter().filter_map(|id| state.conns.remove(id)).collect()

@@ -42,7 +42,8 @@ impl<M: WasmMachine, H: Host<M::Event> + ?Sized> DriverHandle<M, H> {
         addrs: ConnAddrs,
         principal: &Principal,
     ) -> (ConnId, mpsc::UnboundedReceiver<Tagged<M::LogSlice>>) {
-        let (mut state, (sender, replies)) = (self.0.state.borrow_mut(), mpsc::unbounded());
+        let mut state = self.0.state.borrow_mut();
+        let (sender, replies) = mpsc::unbounded();
         let conn = state.next_conn_id();
         if !state.sessions.is_shut_down {
             state.sessions.open.insert(conn, sender);

@@ -50,7 +50,8 @@ impl Budget {
     pub(super) fn admit(&self, subject: Option<&Arc<str>>) -> Result<Share, Refusal> {
         let mut share = Share { base: Charge { pools: [Some(self.total.clone()), None], bytes: 0 }, subject: None };
         if let Some(id) = subject {
-            let (mut subjects, max) = (self.subjects.borrow_mut(), SUBJECT_INPUT_BYTES.min(self.total.max / 2));
+            let mut subjects = self.subjects.borrow_mut();
+            let max = SUBJECT_INPUT_BYTES.min(self.total.max / 2);
             let (count, pool) =
                 subjects.entry(Arc::clone(id)).or_insert_with(|| (0, Pool { used: Arc::default(), max }));
             if *count >= self.max_subject_requests {
@@ -59,8 +60,8 @@ impl Budget {
                 return Err(Refusal::new(Code::FLOW_CONTROL, remark));
             }
             *count += 1;
-            (share.base.pools[1], share.subject) =
-                (Some(pool.clone()), Some((Arc::clone(id), Rc::clone(&self.subjects))));
+            share.base.pools[1] = Some(pool.clone());
+            share.subject = Some((Arc::clone(id), Rc::clone(&self.subjects)));
         }
         let full =
             || Refusal::new(Code::FLOW_CONTROL, "the open requests have reached their memory limit; retry later");

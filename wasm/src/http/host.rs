@@ -78,7 +78,8 @@ impl skylark_http::Host for HttpHost {
     }
 
     async fn submit(&self, conn: &mut HttpConn, id: i32, request: &Request<'_>) -> Result<(), NotAccepted> {
-        let (call, mut timeout) = (Call { code: request.code(), ..Call::new(conn.1, id) }, None);
+        let call = Call { code: request.code(), ..Call::new(conn.1, id) };
+        let mut timeout = None;
         while let Some(retry) = conn.0.submit(call, request)? {
             if let Either::Right(_) = select(retry, timeout.get_or_insert_with(|| sleep(BLOCKED_TIMEOUT))).await {
                 return Err(NotAccepted::Busy);

@@ -144,7 +144,8 @@ impl Call {
         };
         let (head, body) = response.with(header::X_CONTENT_TYPE_OPTIONS, "nosniff").into_parts();
         let lines = head.headers.iter().flat_map(|(name, value)| [name.as_str(), value.to_str().unwrap_or_default()]);
-        let (status, headers) = (head.status.as_u16(), lines.collect::<Vec<_>>().join("\n"));
+        let status = head.status.as_u16();
+        let headers = lines.collect::<Vec<_>>().join("\n");
         match body {
             Body::Full(bytes) => self.exchange.respond(status, &headers, Some(&String::from_utf8_lossy(&bytes))),
             Body::Stream(mut chunks, task) => {

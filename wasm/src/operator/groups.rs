@@ -106,7 +106,8 @@ pub(super) async fn describe(cluster: &Cluster, args: Args<'_>) -> Value {
 }
 
 pub(super) async fn plan(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
-    let (group, change) = (args.text("group"), read_change(args.get("change")));
+    let group = args.text("group");
+    let change = read_change(args.get("change"));
     let updates = cluster.plan_group_change(group, &change, args.flag("create") == Some(true)).await;
     if updates.is_empty() {
         return Err(not_found(cluster, "group", group));
@@ -142,7 +143,8 @@ fn resets_json(queues: &[QueueReset]) -> Value {
 }
 
 pub(super) async fn plan_reset(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
-    let (group, given) = (find(cluster, args).await?, args.texts("topics"));
+    let group = find(cluster, args).await?;
+    let given = args.texts("topics");
     let topics = if args.0["topics"].is_null() { group.topics() } else { given.iter().map(String::as_str).collect() };
     let plan = cluster.plan_reset(&group, &topics, args.number("timestamp")).await;
     if let Some(topic) = given.iter().find(|topic| plan.queues.iter().all(|queue| queue.topic != **topic)) {

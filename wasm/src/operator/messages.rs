@@ -47,7 +47,8 @@ fn source<'a>(cluster: &'a Cluster, args: Args<'a>) -> Result<(&'a Broker, Queue
 }
 
 pub(super) async fn pull(cluster: &Cluster, args: Args<'_>, bodies: &Array) -> Result<Value> {
-    let ((broker, queue), mut messages) = (source(cluster, args)?, Vec::new());
+    let (broker, queue) = source(cluster, args)?;
+    let mut messages = Vec::new();
     let (bytes, next) = cluster.pull(broker, queue, args.number("start")..args.number("end")).await?;
     add_records(broker, &bytes, &mut messages, bodies)?;
     Ok(object([("messages", messages.into()), ("next", next.into())]))
@@ -106,7 +107,8 @@ pub(super) async fn dead_letter_queues(cluster: &Cluster, args: Args<'_>) -> Res
         group => cluster.dead_letter_queues(group).await,
     };
     let range = |range: &Range<i64>| object([("start", range.start.into()), ("end", range.end.into())]);
-    let (text, time) = (|key| args.0[key].as_str().map(String::from), |key| args.0[key].as_i64());
+    let text = |key| args.0[key].as_str().map(String::from);
+    let time = |key| args.0[key].as_i64();
     let filter =
         DeadLetterFilter { key: text("key"), reason: text("reason"), since: time("since"), until: time("until") };
     let mut rows = Vec::new();

@@ -30,7 +30,9 @@ fn read_change(change: Args<'_>) -> TopicChange {
 
 pub(super) async fn describe(cluster: &Cluster, args: Args<'_>, is_full: bool) -> Value {
     let topic = args.text("topic");
-    let (mut brokers, mut queues, mut groups) = (Vec::new(), Vec::new(), Vec::new());
+    let mut brokers = Vec::new();
+    let mut queues = Vec::new();
+    let mut groups = Vec::new();
     let states = cluster.topic(topic).await;
     let mut stored = cluster.topic_storage(if is_full { &states } else { &[] }).await.into_iter();
     for state in states {
@@ -60,13 +62,15 @@ pub(super) async fn describe(cluster: &Cluster, args: Args<'_>, is_full: bool) -
 }
 
 pub(super) async fn plan(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
-    let (topic, change) = (args.text("topic"), read_change(args.get("change")));
+    let topic = args.text("topic");
+    let change = read_change(args.get("change"));
     let updates = cluster.plan_topic_change(topic, &change, args.flag("create") == Some(true)).await;
     if updates.is_empty() {
         return Err(not_found(cluster, "topic", topic));
     }
     cluster.warn_of_shortening(&updates).await;
-    let (mut brokers, mut unreadable) = (Vec::new(), 0);
+    let mut brokers = Vec::new();
+    let mut unreadable = 0;
     for TopicUpdate { broker, before, after, unreadable_messages } in updates {
         if change.read_queues.or(change.write_queues).is_some() && after.write_queues > after.read_queues {
             return Err(CommandError::Usage(format!(

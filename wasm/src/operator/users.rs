@@ -31,7 +31,8 @@ pub(super) async fn list(cluster: &Cluster) -> Value {
 
 /// Runs `createUser`, `updateUser`, `deleteUser`, `disconnectUser`, `grant` or `revoke`.
 pub(super) async fn change(operation: &str, args: Args<'_>, invocation: &dyn Fn() -> Invocation) -> Result<Value> {
-    let (user, mut cmd) = (args.text("username"), invocation());
+    let user = args.text("username");
+    let mut cmd = invocation();
     let is_demotion = args.text("userType") == "Normal" || args.text("userStatus") == "disable";
     if operation == "deleteUser" || (operation == "updateUser" && is_demotion) {
         Cluster::discover(invocation(), &[], None).await?.refuse_lockout(user).await?;
@@ -42,7 +43,8 @@ pub(super) async fn change(operation: &str, args: Args<'_>, invocation: &dyn Fn(
         }
         cmd.change_user(operation).await?
     } else {
-        let (actions, is_allowed) = (args.texts("actions"), args.flag("deny") != Some(true));
+        let actions = args.texts("actions");
+        let is_allowed = args.flag("deny") != Some(true);
         let change = if operation == "grant" {
             PermissionChange::Grant { actions, is_allowed, source_ips: args.texts("sourceIps") }
         } else {

@@ -293,8 +293,11 @@ impl Import {
 
     async fn save(&mut self, store_header: Option<StoreHeader>) -> Result<(), StorageError> {
         let Some(conn) = &self.conn else { return Ok(()) };
-        let (log, tables, parts) = (take(&mut self.log), take(&mut self.tables), KeptWrite::Put(take(&mut self.parts)));
-        let (units, light_parts) = (take(&mut self.units), take(&mut self.light));
+        let log = take(&mut self.log);
+        let tables = take(&mut self.tables);
+        let parts = KeptWrite::Put(take(&mut self.parts));
+        let units = take(&mut self.units);
+        let light_parts = take(&mut self.light);
         self.buffered_bytes = 0;
         let write = async || {
             let tx = conn.begin_write(store_header.is_some())?;

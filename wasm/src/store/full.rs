@@ -58,7 +58,8 @@ impl Reserve {
     /// megabytes, so those that follow no deletion back off.
     fn count_attempt(&mut self, is_exceeded: bool) -> bool {
         let follows_deletion = self.compactions_left > 0;
-        (self.attempts, self.compactions_left) = (self.attempts + 1, self.compactions_left.saturating_sub(1));
+        self.attempts += 1;
+        self.compactions_left = self.compactions_left.saturating_sub(1);
         follows_deletion || self.attempts.is_power_of_two() && (is_exceeded || self.attempts >= FIRST_IDLE_COMPACTION)
     }
 }
@@ -127,7 +128,8 @@ impl PersistentStore {
             let state = self.0.state.borrow();
             let kept = state.pending.kept.as_ref().filter(|write| matches!(write, KeptWrite::Delete(_))).cloned();
             let batch = WriteBatch { expired_below: state.pending.expired_below, kept, ..WriteBatch::default() };
-            let (start, end) = (state.header.start, state.committed.end);
+            let start = state.header.start;
+            let end = state.committed.end;
             (batch, StoreHeader { start, end: end.max(start), ..state.committed }, state.fence)
         };
         // A browser has no space for the header, so `open` also derives the start of the log from the chunks.
@@ -138,7 +140,8 @@ impl PersistentStore {
             return;
         }
         let mut state = self.0.state.borrow_mut();
-        (state.committed, state.pending.expired_below) = (header, None);
+        state.committed = header;
+        state.pending.expired_below = None;
         state.reserve.on_committed(&batch);
         state.pending.kept.take_if(|_| batch.kept.is_some());
         let is_empty = state.header.start == state.header.end;

@@ -84,7 +84,8 @@ impl IdbConnection {
         let is_lost = Rc::new(Cell::new(false));
         let on_lost = Rc::new(Cell::new(Some(on_lost)));
         let disconnect = {
-            let (raw, is_lost) = (raw.clone(), Rc::clone(&is_lost));
+            let raw = raw.clone();
+            let is_lost = Rc::clone(&is_lost);
             move || {
                 // Close the connection, because it would otherwise block deletion of the database.
                 raw.close();
@@ -158,8 +159,10 @@ impl IdbConnection {
         let store = self.read(LOG)?;
         let range = || KeyRange::bound(&chunk_key(first), &chunk_key(last), None, None).map(Query::KeyRange);
         // Issue both requests before awaiting, so that they run in the same transaction.
-        let (keys, values) = (store.get_all_keys(Some(range()?), None)?, store.get_all(Some(range()?), None)?);
-        let (keys, values) = (keys.into_future(), values.into_future());
+        let keys = store.get_all_keys(Some(range()?), None)?;
+        let values = store.get_all(Some(range()?), None)?;
+        let keys = keys.into_future();
+        let values = values.into_future();
         let pairs = keys.await?.into_iter().zip(values.await?);
         Ok(pairs.map(|(key, value)| (chunk_position(&key), Uint8Array::new(&value).to_vec())).collect())
     }
@@ -257,6 +260,7 @@ pub(crate) async fn estimate_space() -> Option<DiskSpace> {
     }
     let estimate = JsFuture::from(estimate().ok()?).await.ok()?;
     let number = |name: &str| Reflect::get(&estimate, &name.into()).ok()?.as_f64();
-    let (quota, usage) = (number("quota")?, number("usage")?);
+    let quota = number("quota")?;
+    let usage = number("usage")?;
     Some(DiskSpace { total: quota as u64, free: (quota - usage).max(0.0) as u64 })
 }

@@ -33,15 +33,18 @@ pub(super) fn extent(keys: &[JsValue]) -> Range<u64> {
 /// Applies a write. It drops the rest of its last page, which is after the end of the index.
 pub(super) async fn write(tx: &Transaction, write: &LightWrite) -> Result<(), StorageError> {
     tx.delete_range(QUEUES, &key(0), &key(write.delete_below / PAGE))?;
-    let (mut at, mut bytes) = (write.at, &write.bytes[..]);
+    let mut at = write.at;
+    let mut bytes = &write.bytes[..];
     while !bytes.is_empty() {
-        let (page, skip) = (key(at / PAGE), (at % PAGE) as usize);
+        let page = key(at / PAGE);
+        let skip = (at % PAGE) as usize;
         let (current, rest) = bytes.split_at(bytes.len().min(PAGE as usize - skip));
         let mut content = if skip > 0 { tx.get(QUEUES, page.clone())?.await?.unwrap_or_default() } else { Vec::new() };
         content.resize(skip, 0);
         content.extend_from_slice(current);
         tx.put(QUEUES, &page, &content)?;
-        (at, bytes) = (at + current.len() as u64, rest);
+        at += current.len() as u64;
+        bytes = rest;
     }
     Ok(())
 }
@@ -74,7 +77,8 @@ impl PersistentStore {
 
     /// Reads the offsets that the log no longer shows from the stored index.
     pub(super) async fn salvage_light(&self) -> Result<LightQueues, String> {
-        let (conn, header) = (self.connection().await.map_err(|error| error.message)?, self.committed_header());
+        let conn = self.connection().await.map_err(|error| error.message)?;
+        let header = self.committed_header();
         let stored = extent(&conn.keys(QUEUES).await.map_err(|error| format!("{error:?}"))?);
         let mut queues = LightQueues::new(header.segment, header.start, true);
         queues.set_seed(header.incarnation);
@@ -90,7 +94,8 @@ impl PersistentStore {
     /// Answers a seek from the log, because the index is corrupt (STO-4).
     async fn scan_light(&self, seek: &Seek) -> Result<Vec<u8>, String> {
         let header = self.committed_header();
-        let (mut scan, mut next) = (LogScan::new(seek), Some(seek.log.0.max(header.start)));
+        let mut scan = LogScan::new(seek);
+        let mut next = Some(seek.log.0.max(header.start));
         while let Some(at) = next
             && let Some((from, chunk)) = self.chunk_at(at).await?
         {

@@ -33,7 +33,8 @@ pub(super) struct LoadChain {
 
 impl LoadChain {
     fn record(&self, at: LogPos, chunk: &Arc<Vec<u8>>) -> Result<(), StoreError> {
-        let (mut recent, mut pinned) = (self.recent.borrow_mut(), self.pinned.borrow_mut());
+        let mut recent = self.recent.borrow_mut();
+        let mut pinned = self.pinned.borrow_mut();
         if !recent.contains(&at) {
             recent.truncate(CHAIN_HISTORY);
             recent.push_front(at);

@@ -257,7 +257,8 @@ impl PersistentStore {
             StoreRequest::Write { at, bytes, .. } => {
                 state.header.end = at.plus(bytes.len() as u64);
                 state.pending.strict |= self.0.flushes_writes;
-                let ((pause_ms, max_len), now) = (SLOW_WRITE, now().mono);
+                let (pause_ms, max_len) = SLOW_WRITE;
+                let now = now().mono;
                 let is_slow = now.ms_since(mem::replace(&mut state.last_write_at, now)) >= pause_ms;
                 // A chunk that has another reference is not extended.
                 let last = state.chunks.key_of(at).and_then(|key| state.chunks.chunk(key));
@@ -274,7 +275,8 @@ impl PersistentStore {
             }
             StoreRequest::Truncate { to, .. } => {
                 let (_, deleted) = state.chunks.truncate(to);
-                (state.header.end, state.pending.strict) = (to, true);
+                state.header.end = to;
+                state.pending.strict = true;
                 state.pending.truncated = state.chunks.key_of(to).map(|at| (at, to));
                 state.pending.deletes.extend(deleted);
                 done(StoreRequestKind::Truncate, None)
@@ -287,7 +289,8 @@ impl PersistentStore {
                 done(StoreRequestKind::WriteUnits, None)
             }
             StoreRequest::Kept(write) => {
-                (state.header.kept, state.pending.kept) = (true, Some(write));
+                state.header.kept = true;
+                state.pending.kept = Some(write);
                 done(StoreRequestKind::Kept, None)
             }
             StoreRequest::UpgradeFormat => {
@@ -362,7 +365,8 @@ impl PersistentStore {
                     self.update_quota_state(|state| {
                         state.quota_exceeded = false;
                         state.reserve.on_committed(batch);
-                        (state.committed, state.fence) = (header, Fence::Claimed(header));
+                        state.committed = header;
+                        state.fence = Fence::Claimed(header);
                     });
                     self.shrink_capacity();
                     return Ok(true);
@@ -479,7 +483,8 @@ impl PersistentStore {
         {
             let mut state = self.0.state.borrow_mut();
             state.chunks.trim(new_start);
-            (state.header.start, state.header.end) = (new_start, new_start.max(state.header.end));
+            state.header.start = new_start;
+            state.header.end = new_start.max(state.header.end);
             let expired_below = state.chunks.key_of(new_start).or(Some(new_start));
             state.pending.append(WriteBatch { expired_below, ..WriteBatch::default() });
             for (queue, first) in queues.into_iter().zip(&first) {

@@ -91,7 +91,8 @@ pub(crate) async fn open(
         // A store over its quota deletes segments before it can update its header.
         let first = keys.first().copied().unwrap_or(LogPos(header.end.0.next_multiple_of(header.segment)));
         if header.end > LogPos(0) && first > header.start && first.0.is_multiple_of(header.segment) {
-            (header.start, header.end) = (first, first.max(header.end));
+            header.start = first;
+            header.end = first.max(header.end);
         }
     }
     let (recovered, tables) = recover(&conn, header, &keys, config, &listener).await.map_err(failed)?;
@@ -118,7 +119,8 @@ async fn discard_diverged(
         Resync::TruncateAfter(end) => (end, header.start, end),
         Resync::ResetTo(at) => (LogPos(0), at, at),
     };
-    (header.start, header.end) = (start, end);
+    header.start = start;
+    header.end = end;
     let tx = conn.begin_write(true)?;
     truncate_log(&tx, keys, kept_end).await?;
     keys.retain(|at| *at < kept_end);
@@ -323,7 +325,8 @@ async fn apply_recovery(conn: &Connection, keys: &[LogPos], recovered: &Recovere
         truncate_log(&tx, keys, recovered.end).await?;
     }
     for stale in &recovered.stale {
-        let (from, end) = (stale.units.start, stale.units.end);
+        let from = stale.units.start;
+        let end = stale.units.end;
         let next = from.div_ceil(PAGE_UNITS) * PAGE_UNITS;
         let bytes = vec![0; (next.min(end) - from) as usize * UNIT];
         let run = UnitRun { topic: stale.topic.clone(), queue_id: stale.queue_id, from, bytes, checksums: Vec::new() };

@@ -36,7 +36,8 @@ impl PersistentStore {
     /// Adds the window's new entries to the transaction that will write `checkpoint`.
     pub(super) fn save_window(&self, checkpoint: &[u8], entries: &DedupWindow) {
         let CheckpointFile::Valid(checkpoint, _) = Checkpoint::decode(checkpoint) else { return };
-        let (mut state, window) = (self.0.state.borrow_mut(), window_range(&checkpoint));
+        let mut state = self.0.state.borrow_mut();
+        let window = window_range(&checkpoint);
         let start = state.window_end.max(window.start);
         if start < window.end && !self.is_sqlite() {
             let mut bytes = start.0.to_be_bytes().to_vec();
@@ -48,7 +49,8 @@ impl PersistentStore {
 
 /// Reads the saved start of the window, and lowers the checkpoint's `dedup_bytes` to the rest.
 pub(super) async fn load(conn: &Connection, checkpoint: &mut Checkpoint) -> Result<DedupWindow, StorageError> {
-    let (mut entries, mut rest) = (DedupWindow::default(), window_range(checkpoint));
+    let mut entries = DedupWindow::default();
+    let mut rest = window_range(checkpoint);
 
     for key in conn.keys(TABLES).await? {
         let end = chunk_position(&key);

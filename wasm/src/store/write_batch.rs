@@ -154,9 +154,11 @@ pub(crate) async fn truncate_log(tx: &Transaction, keys: &[LogPos], end: LogPos)
 /// Writes ConsumeQueue entries to their pages. A page that is only partly overwritten is read first.
 pub(crate) async fn write_units(tx: &Transaction, runs: &[UnitRun]) -> Result<(), StorageError> {
     for run in runs {
-        let (mut from, mut bytes) = (run.from, &run.bytes[..]);
+        let mut from = run.from;
+        let mut bytes = &run.bytes[..];
         while !bytes.is_empty() {
-            let (page, skip) = (from / PAGE_UNITS, (from % PAGE_UNITS) as usize * UNIT);
+            let page = from / PAGE_UNITS;
+            let skip = (from % PAGE_UNITS) as usize * UNIT;
             let (current, rest) = bytes.split_at(bytes.len().min(PAGE_UNITS as usize * UNIT - skip));
             let key = page_key(&run.topic, run.queue_id, page);
             let mut content = Vec::new();

@@ -27,7 +27,8 @@ pub(crate) struct DistArgs {}
 
 pub(crate) fn run(project: &Project, _args: &DistArgs) -> Result<()> {
     cross::check_tools()?;
-    let (output, work) = (project.web_target().join("dist"), project.web_target().join("dist.new"));
+    let output = project.web_target().join("dist");
+    let work = project.web_target().join("dist.new");
     remove_dir(&output)?;
     remove_dir(&work)?;
     let release = Release { project, staging: work.join("staging"), files: work.join("files") };

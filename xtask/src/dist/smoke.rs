@@ -99,7 +99,9 @@ fn is_static(elf: &[u8]) -> Option<bool> {
         Some(elf.get(at..at + len)?.iter().rev().fold(0, |value, byte| value << 8 | usize::from(*byte)))
     };
     elf.strip_prefix(b"\x7fELF\x02\x01")?;
-    let (table, entry_len, entries) = (number(0x20, 8)?, number(0x36, 2)?, number(0x38, 2)?);
+    let table = number(0x20, 8)?;
+    let entry_len = number(0x36, 2)?;
+    let entries = number(0x38, 2)?;
     let types: Option<Vec<usize>> = (0..entries).map(|index| number(table + index * entry_len, 4)).collect();
     Some(!types?.contains(&PT_INTERP))
 }
@@ -112,7 +114,9 @@ mod tests {
     fn binary_with_a_dynamic_loader_is_not_static() {
         let mut elf = b"\x7fELF\x02\x01".to_vec();
         elf.resize(64 + 2 * 56, 0);
-        (elf[0x20], elf[0x36], elf[0x38]) = (64, 56, 2);
+        elf[0x20] = 64;
+        elf[0x36] = 56;
+        elf[0x38] = 2;
         assert_eq!(is_static(&elf), Some(true));
         elf[64 + 56] = 3;
         assert_eq!(is_static(&elf), Some(false));

@@ -95,7 +95,9 @@ impl Builds {
 
     fn run(&self, build: Build) -> Result<Duration> {
         build.dependencies(self.tier).iter().try_for_each(|dependency| self.wait_for(*dependency))?;
-        let (project, quality, start) = (&self.project, self.quality(), Instant::now());
+        let project = &self.project;
+        let quality = self.quality();
+        let start = Instant::now();
         match build {
             Build::NpmDependencies => {
                 let _lock = play::lock_page_build(project)?;

@@ -146,7 +146,8 @@ pub(super) fn select(project: &Project, base: Option<&str>) -> Result<Vec<Select
         selection.add_path(path, &exists);
         if has_extension(path, "md") {
             // Tests that compare a page with the product name it in a string. `git grep` fails if there is none.
-            let (from_root, relative) = (format!("\"{path}\""), format!("../{path}\""));
+            let from_root = format!("\"{path}\"");
+            let relative = format!("../{path}\"");
             let readers = git(&["grep", "-lF", "-e", &from_root, "-e", &relative, "--", "tests", "core/*tests/*"]);
             for reader in readers.unwrap_or_default().lines() {
                 // A unit test reads the page, but the code beside that test has not changed.

@@ -341,7 +341,8 @@ fn no_std(project: &Project, _: &Run<'_>) -> Result<()> {
 }
 
 fn variants(project: &Project, _: &Run<'_>) -> Result<()> {
-    let (toolchain, config) = (WasmToolchain::find_or_set_up(project)?, build_web::read_config(project)?);
+    let toolchain = WasmToolchain::find_or_set_up(project)?;
+    let config = build_web::read_config(project)?;
     config.variants.values().try_for_each(|variant| {
         let mut cargo = toolchain.cargo(project, "check");
         cargo.args(["--quiet", "--package", &config.package, "--no-default-features"]);

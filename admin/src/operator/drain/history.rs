@@ -69,7 +69,8 @@ impl<H: DrainHost> Drain<'_, H> {
                 continue;
             }
             let target = survey.history_target(topic)?;
-            let (broker, since) = (source.name.clone(), TopicPolicy::of(&config.attributes).arrived_at);
+            let broker = source.name.clone();
+            let since = TopicPolicy::of(&config.attributes).arrived_at;
             let expect =
                 DrainStep { action: DrainAction::ExpectHistory, broker, since, topic: topic.into(), ..ends.clone() };
             self.cluster.run_drain_step(&target.broker, &expect).await?;
@@ -92,7 +93,8 @@ impl<H: DrainHost> Drain<'_, H> {
         queues: &OrdMap<u32, std::ops::Range<u64>>,
     ) -> Result<OrdMap<u32, QueueCopy>> {
         let attributes = self.cluster.stored_topic_config(target, topic).await?.map(|it| it.attributes);
-        let (attributes, mut copies) = (attributes.unwrap_or_default(), OrdMap::new());
+        let attributes = attributes.unwrap_or_default();
+        let mut copies = OrdMap::new();
         for IncomingQueue { id, source_id, .. } in
             IncomingQueue::list(&attributes).filter(|it| it.source == source.name)
         {
@@ -189,7 +191,8 @@ impl<H: DrainHost> Drain<'_, H> {
             }
         }
         if missing > 0 {
-            let (count, name) = (pluralize(missing, "message"), &source.name);
+            let count = pluralize(missing, "message");
+            let name = &source.name;
             self.cluster.note_once(format!("warning: {count} of topic {topic} expired or could not be read on {name}"));
         }
         Ok(())
@@ -201,7 +204,8 @@ impl QueueCopy {
     fn append(&mut self, source: &str, record: &Record<'_>, batch: &mut Vec<u8>) -> Result<()> {
         let text = p::without(record.properties, &[p::CRC32, p::LANE_ENTRY, MOVED_FROM, MOVED_OFFSET]);
         let extra = p::encode([(MOVED_FROM, source), (MOVED_OFFSET, &record.queue_offset.to_string())]);
-        let (queue_id, queue_offset) = (self.target_id as i32, self.target_end);
+        let queue_id = self.target_id as i32;
+        let queue_offset = self.target_end;
         let copy = NewRecord { queue_id, queue_offset, extra: &extra, ..NewRecord::from_record(record, &text) };
         copy.size().map_err(|_| {
             CommandError::Usage(format!(
@@ -210,7 +214,8 @@ impl QueueCopy {
             ))
         })?;
         copy.write(LogPos(0), batch);
-        (self.remaining.start, self.target_end) = (record.queue_offset as u64 + 1, self.target_end + 1);
+        self.remaining.start = record.queue_offset as u64 + 1;
+        self.target_end += 1;
         Ok(())
     }
 }

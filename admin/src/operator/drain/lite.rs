@@ -23,12 +23,14 @@ impl<H: DrainHost> Drain<'_, H> {
     pub(super) async fn move_lite_topics(&self, survey: &DrainSurvey) -> Result<()> {
         let source = &survey.source.broker;
         for parent in survey.lite_parents() {
-            let (topic, target) = (&*parent.name, survey.target(&parent.name)?);
+            let topic = &*parent.name;
+            let target = survey.target(&parent.name)?;
             if !target.topics.contains_key(topic) {
                 self.copy_topic(parent, &target.broker).await?;
                 self.copy_start_offsets(&self.survey().await?).await?;
             }
-            let (target, mut cursor) = (&target.broker, ReadCursor::default());
+            let target = &target.broker;
+            let mut cursor = ReadCursor::default();
             let since = TopicPolicy::of(&parent.attributes).arrived_at;
             let expect = DrainStep { since, ..DrainStep::new(DrainAction::ExpectLite, topic) };
             self.cluster.run_drain_step(target, &expect).await?;
@@ -69,7 +71,9 @@ impl<H: DrainHost> Drain<'_, H> {
         end: u64,
     ) -> Result<()> {
         loop {
-            let (page, mut batch, mut position) = (self.read(source, parent, cursor).await?, Vec::new(), end);
+            let page = self.read(source, parent, cursor).await?;
+            let mut batch = Vec::new();
+            let mut position = end;
             for (record, bytes) in split_records(&page)? {
                 advance(cursor, &record);
                 position = record.position.0;
@@ -93,7 +97,8 @@ impl<H: DrainHost> Drain<'_, H> {
     async fn wait_for_consumers(&self, source: &Broker, parent: &TopicConfig) -> Result<()> {
         let start = self.host.now();
         loop {
-            let (mut left, elapsed_ms) = (self.cluster.local_obligations(source).await?, self.host.now() - start);
+            let mut left = self.cluster.local_obligations(source).await?;
+            let elapsed_ms = self.host.now() - start;
             left.retain(|it| {
                 let awaits_ack = it.kind == ObligationKind::InFlight && elapsed_ms < ACK_WAIT_MS;
                 it.topic == parent.name && (awaits_ack || it.is_ordered && is_lite(parent))
@@ -111,7 +116,8 @@ impl<H: DrainHost> Drain<'_, H> {
 
     /// Completes an interrupted move if the target has become the home, and otherwise resumes the sends.
     pub(super) async fn end_lite_pause(&self, survey: &DrainSurvey) -> Result<()> {
-        let (source, parent) = (&survey.source.broker, &survey.source.status.paused);
+        let source = &survey.source.broker;
+        let parent = &survey.source.status.paused;
         if parent.is_empty() {
             return Ok(());
         }

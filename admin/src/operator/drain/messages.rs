@@ -27,7 +27,9 @@ type Recalls = OrdSet<(String, Option<i64>)>;
 
 impl<H: DrainHost> Drain<'_, H> {
     pub(super) async fn move_deferred(&self, survey: &DrainSurvey) -> Result<()> {
-        let (source, mut recalls, mut idle) = (&survey.source.broker, None, 0);
+        let source = &survey.source.broker;
+        let mut recalls = None;
+        let mut idle = 0;
         while idle < MAX_IDLE_EXPORTS {
             let mut left = self.cluster.local_obligations(source).await?;
             left.retain(is_deferred);
@@ -45,14 +47,16 @@ impl<H: DrainHost> Drain<'_, H> {
 
     /// Moves the messages in the source's drain topic. Returns whether there were any.
     pub(super) async fn forward_exported(&self, survey: &DrainSurvey, recalls: &mut Option<Recalls>) -> Result<bool> {
-        let (source, mut has_moved) = (&survey.source, false);
+        let source = &survey.source;
+        let mut has_moved = false;
         while let page = self.read(&source.broker, DRAIN_TOPIC, &unread()).await?
             && !page.is_empty()
         {
             if recalls.is_none() {
                 *recalls = Some(self.read_recalls(&source.broker).await?);
             }
-            let (records, mut moves) = (split_records(&page)?, Vec::new());
+            let records = split_records(&page)?;
+            let mut moves = Vec::new();
             for (record, bytes) in &records {
                 let get = |name| properties::get(record.properties, name);
                 let topic = get(REAL_TOPIC).unwrap_or_default();
@@ -78,7 +82,8 @@ impl<H: DrainHost> Drain<'_, H> {
     }
 
     async fn read_recalls(&self, source: &Broker) -> Result<Recalls> {
-        let (mut cursor, mut recalls) = (ReadCursor::default(), Recalls::new());
+        let mut cursor = ReadCursor::default();
+        let mut recalls = Recalls::new();
         while let page = self.read(source, TIMER_TOPIC, &cursor).await?
             && !page.is_empty()
         {
@@ -96,11 +101,13 @@ impl<H: DrainHost> Drain<'_, H> {
         for queue in &self.cluster.pending_dead_letters(source).await? {
             self.host.report(&format!("Moving the dead letters of group {}", queue.group));
             self.cluster.create_resend_log(source).await?;
-            let (topic, mut cursor) = (format!("{DLQ_PREFIX}{}", queue.group), ReadCursor::default());
+            let topic = format!("{DLQ_PREFIX}{}", queue.group);
+            let mut cursor = ReadCursor::default();
             while let page = self.read(source, &topic, &cursor).await?
                 && !page.is_empty()
             {
-                let (mut moved, mut moves) = (Selection { queue, offsets: Vec::new() }, Vec::new());
+                let mut moved = Selection { queue, offsets: Vec::new() };
+                let mut moves = Vec::new();
                 for (record, bytes) in split_records(&page)? {
                     advance(&mut cursor, &record);
                     if record.queue_id == queue.id && queue.pending.iter().any(|it| it.contains(&record.queue_offset)) {

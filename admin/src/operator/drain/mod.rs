@@ -147,7 +147,8 @@ impl<H: DrainHost> Drain<'_, H> {
         self.check_undo().await?;
         self.suspend().await?;
         let mut survey = self.survey().await?;
-        let (source, status) = (&survey.source.broker.clone(), survey.source.status.clone());
+        let source = &survey.source.broker.clone();
+        let status = survey.source.status.clone();
         if status.state == DrainState::Active {
             return Ok(None);
         }
@@ -248,7 +249,8 @@ impl<H: DrainHost> Drain<'_, H> {
     async fn copy_start_offsets(&self, survey: &DrainSurvey) -> Result<()> {
         let readers = self.cluster.readers(&survey.source.broker).await?;
         for target in survey.targets() {
-            let (known, mut offsets): (OrdSet<_>, _) = (self.cluster.readers(&target.broker).await?, Vec::new());
+            let known: OrdSet<_> = self.cluster.readers(&target.broker).await?;
+            let mut offsets = Vec::new();
             for (topic, group) in readers.difference(&known) {
                 let ids = 0..target.topics.get(topic).map_or(0, |config| config.read_queues as u32);
                 let start = GroupPosition { group: group.clone(), topic: topic.clone(), ..GroupPosition::default() };
@@ -264,7 +266,8 @@ impl<H: DrainHost> Drain<'_, H> {
 
     /// Makes topics read-only on the source, and writable on another broker, unless their lite topics have yet to move.
     async fn move_writes(&self, survey: &DrainSurvey) -> Result<()> {
-        let (mut changes, homes): (_, OrdSet<_>) = (Vec::new(), survey.lite_parents().map(|it| &it.name).collect());
+        let mut changes = Vec::new();
+        let homes: OrdSet<_> = survey.lite_parents().map(|it| &it.name).collect();
         for topic in survey.topics().filter(|topic| is_writable(topic) || survey.has_paused_keys(&topic.name)) {
             let target = survey.target(&topic.name)?;
             if target.topics.contains_key(&topic.name) && !homes.contains(&topic.name) {

@@ -87,7 +87,8 @@ impl DrainSurvey {
     pub fn target(&self, topic: &str) -> Result<&Master> {
         let is_moving_home = self.home(topic).is_some_and(|home| home.broker == self.source.broker);
         let rank = |master: &Master| {
-            let (config, has_claim) = (master.topics.get(topic), master.home_since(topic).is_some());
+            let config = master.topics.get(topic);
+            let has_claim = master.home_since(topic).is_some();
             let is_incoming = is_moving_home && config.and_then(lite_since) == Some(LITE_INCOMING);
             (is_incoming, has_claim != is_moving_home, config.map(|config| config.perm & (READ | WRITE)))
         };
@@ -105,7 +106,9 @@ impl DrainSurvey {
 
 impl<H: DrainHost> Drain<'_, H> {
     pub(super) async fn survey(&self) -> Result<DrainSurvey> {
-        let (cluster, name, mut others) = (self.cluster, self.broker, Vec::new());
+        let cluster = self.cluster;
+        let name = self.broker;
+        let mut others = Vec::new();
         let fail = |reason: &str| CommandError::Failed(format!("cannot drain {name}: {reason}"));
         cluster.check_no_failure()?;
         if let Some(absent) = cluster.departed_brokers().await.first() {

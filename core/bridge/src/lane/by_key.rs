@@ -114,7 +114,8 @@ impl Lane {
 
     /// Sends the request whose response the search needs next.
     fn request(&mut self, cx: &mut Context, mut search: KeySearch, awaits: KeyAwaits) {
-        let (source, group) = (self.source_queue(), cx.group.clone());
+        let source = self.source_queue();
+        let group = cx.group.clone();
         let queue_id = self.placement.choice.target.as_ref().map_or(0, |target| target.queue_id);
         let destination = QueueRef { topic: &self.names.mapping.destination.topic, queue_id };
         self.awaited = match awaits {
@@ -181,7 +182,8 @@ impl Lane {
             }
             KeyAwaits::SourceEnd => {
                 search.high = offset.ok_or_else(|| self.source_refused(response))?;
-                (search.end, self.progress.end) = (search.high, search.high);
+                search.end = search.high;
+                self.progress.end = search.high;
                 if search.hint > search.high {
                     self.progress.forget_losses();
                 }
@@ -198,8 +200,8 @@ impl Lane {
                     && self.has_replaced_logs(cx)
                     && at.offset + 1 < search.high.min(search.probe + MAX_MISSING) =>
             {
-                (search.turn, search.first_missing) =
-                    (0, Some(search.first_missing.unwrap_or(u64::MAX).min(at.offset)));
+                search.turn = 0;
+                search.first_missing = Some(search.first_missing.unwrap_or(u64::MAX).min(at.offset));
                 KeyAwaits::Records(at.offset + 1)
             }
             KeyAwaits::Copy(position) if response.is_success() || is_absent => {
@@ -215,7 +217,8 @@ impl Lane {
                     search.low = Some(position.offset + 1);
                 } else {
                     let first = search.first_missing.unwrap_or(u64::MAX).min(position.offset);
-                    (search.high, search.first_missing) = (search.probe, Some(first));
+                    search.high = search.probe;
+                    search.first_missing = Some(first);
                 }
                 self.continue_key_search(cx, search);
                 return Ok(());
@@ -254,7 +257,8 @@ impl Lane {
         response: &Response<'_>,
     ) -> Result<(), Fault> {
         let pulled = self.read_bounds(response)?;
-        let (names, name) = (self.names.clone(), cx.config.name.clone());
+        let names = self.names.clone();
+        let name = cx.config.name.clone();
         let copier = self.copier(&name, &names);
         let mut records = if response.is_success() { response.body } else { &[] };
         while let Some(source) =
@@ -270,23 +274,28 @@ impl Lane {
             let is_forwarded = !Path::of(&source.record, &names.mapping.source.topic).is_empty();
             let unproven = search.low.unwrap_or(0).max(search.hint).max(self.progress.start);
             if is_forwarded && !search.masters.is_empty() && unproven < search.probe {
-                (search.probe, search.stride) = (unproven, 1);
+                search.probe = unproven;
+                search.stride = 1;
                 self.request(cx, search, KeyAwaits::Records(unproven));
                 return Ok(());
             }
             let missing = search.first_missing.filter(|it| (search.probe..source.offset).contains(it));
             if is_forwarded && !search.masters.is_empty() && (missing.is_some() || !self.has_replaced_logs(cx)) {
-                (search.high, search.first_missing) = (search.probe, missing.or(Some(source.offset)));
+                search.high = search.probe;
+                search.first_missing = missing.or(Some(source.offset));
                 self.continue_key_search(cx, search);
                 return Ok(());
             }
             let derived = copier.derived_key(&position);
             let key = properties::get(source.record.properties, UNIQ_KEY);
             let key = key.map_or_else(|| String::from_utf8_lossy(derived.as_flattened()), Into::into);
-            let (topic, start, end) = (&*names.mapping.destination.topic, Unix(0), Unix(i64::MAX));
+            let topic = &*names.mapping.destination.topic;
+            let start = Unix(0);
+            let end = Unix(i64::MAX);
             let query = QueryMessage { topic, key: &key, max: MAX_RESULTS, start, end, unique: true, by_tag: false };
             self.awaited = if let Some((_, address)) = search.masters.get(search.turn) {
-                let (topic, lite) = (&*names.destination, copier.lite_topic(&source).unwrap_or_default());
+                let topic = &*names.destination;
+                let lite = copier.lite_topic(&source).unwrap_or_default();
                 // The destination can get a two-way topic back from elsewhere. Only a direct copy has the fingerprint.
                 let has_other_path = cx.config.inbound.iter().any(|it| it.source == names.mapping.destination);
                 let own = position.fingerprint;
@@ -351,7 +360,8 @@ impl Lane {
     }
 
     fn query_refused(&self, response: &Response<'_>) -> Fault {
-        let (side, topic) = (self.queue.side.other(), &self.names.mapping.destination.topic);
+        let side = self.queue.side.other();
+        let topic = &self.names.mapping.destination.topic;
         let request = format!("cannot query the {side} topic '{topic}' for the last copied message");
         Fault::refused(&request, response, "a broker without lanes requires Get or Sub on the topic, besides Pub")
     }

@@ -56,16 +56,20 @@ impl Choice {
     }
 
     pub fn parse(text: &str) -> Option<Self> {
-        let (mut parts, hex) = (text.splitn(4, ':'), |text| u64::from_str_radix(text, 16).ok());
-        let (origin, remote) = (hex(parts.next()?)?, hex(parts.next()?)?);
-        let (mut fields, broker) = (parts.next()?.split(','), parts.next()?);
+        let mut parts = text.splitn(4, ':');
+        let hex = |text| u64::from_str_radix(text, 16).ok();
+        let origin = hex(parts.next()?)?;
+        let remote = hex(parts.next()?)?;
+        let mut fields = parts.next()?.split(',');
+        let broker = parts.next()?;
         let queue_id = fields.next()?.parse::<u16>().ok()?.into();
         let mut numbers = fields.map_while(hex);
         let [generation, replaced_at, address, end, fingerprint, time] =
             core::array::from_fn(|_| numbers.next().unwrap_or(0));
         let floor = |offset| Floor { position: Position { run: 0, offset, fingerprint }, stored_at: Unix(time as i64) };
         let target = (!broker.is_empty()).then(|| Target { broker: broker.into(), queue_id });
-        let (peers, floor) = (numbers.collect(), end.checked_sub(1).map(floor));
+        let peers = numbers.collect();
+        let floor = end.checked_sub(1).map(floor);
         Some(Self { origin, remote, target, generation, replaced_at, address, peers, floor })
     }
 }

@@ -42,7 +42,8 @@ impl Connection {
     }
 
     pub fn on_progress(&mut self) {
-        (self.interruptions, self.error) = (0, None);
+        self.interruptions = 0;
+        self.error = None;
     }
 }
 

@@ -37,7 +37,8 @@ impl CountLimit {
     /// Records a response that has all `count` requested records.
     pub fn on_complete(&mut self, count: u64) {
         if count > self.longest_short {
-            (self.short_responses, self.longest_short) = (0, 0);
+            self.short_responses = 0;
+            self.longest_short = 0;
         }
         self.complete_responses += 1;
         if self.complete_responses == PROBE_INTERVAL {
@@ -47,7 +48,8 @@ impl CountLimit {
 
     /// Records a response that has only `count` of the requested records, although more would have fit.
     pub fn on_short(&mut self, count: u64) {
-        (self.short_responses, self.longest_short) = (self.short_responses + 1, self.longest_short.max(count));
+        self.short_responses += 1;
+        self.longest_short = self.longest_short.max(count);
         if self.short_responses == SHORT_RESPONSES {
             *self = Self::new(self.longest_short.min(MAX_PULL_COUNT));
         }
@@ -61,7 +63,8 @@ mod tests {
     /// Pulls 1,000 ranges from a broker that ends each response at the offset that `response_end` returns. Returns the
     /// average size of a range.
     fn average_range(response_end: impl Fn(u64) -> u64) -> u64 {
-        let (mut limit, mut offset) = (CountLimit::default(), 0);
+        let mut limit = CountLimit::default();
+        let mut offset = 0;
         for _ in 0..1000 {
             let to = offset + limit.get();
             while offset < to {

@@ -110,7 +110,8 @@ impl Lane {
             text = self.dead_letter_properties(cx, &source, &error, pending.form);
         }
         let is_placeholder = pending.form == Form::Placeholder;
-        let (topic, group) = (cx.dead_letter_topic.clone(), cx.group.clone());
+        let topic = cx.dead_letter_topic.clone();
+        let group = cx.group.clone();
         let request = Request::Send(SendMessage {
             group: &group,
             topic: &topic,
@@ -142,7 +143,8 @@ impl Lane {
         if form == Form::Placeholder {
             return properties::encode([(BRIDGE_ERROR, error)]);
         }
-        let (mapping, own) = (&self.names.mapping, source.record.properties);
+        let mapping = &self.names.mapping;
+        let own = source.record.properties;
         let is_inward = self.queue.side == Side::Remote && form == Form::Annotated;
         let is_replaced = |name: &str| {
             is_inward
@@ -157,7 +159,8 @@ impl Lane {
         }
         if is_inward {
             // The message has passed the bridge, and must not return to the remote cluster when it is resent.
-            let (copy, mut path) = (Record { body_crc: 0, ..source.record }, Vec::new());
+            let copy = Record { body_crc: 0, ..source.record };
+            let mut path = Vec::new();
             let hop = (&*cx.config.name, None);
             Path::of(&source.record, &mapping.source.topic).write(hop, &copy, &mapping.destination.topic, &mut path);
             text += core::str::from_utf8(&path).unwrap_or_default();
@@ -181,7 +184,8 @@ impl Lane {
                 self.dead_letters.stored = Some(position);
                 self.counts.dead_lettered += 1;
                 self.writer.pass_over(position, source.record.stored_at, 0, cx.now.mono);
-                let (queue, is_placeholder) = (self.queue.clone(), pending.form == Form::Placeholder);
+                let queue = self.queue.clone();
+                let is_placeholder = pending.form == Form::Placeholder;
                 cx.events.push_back(BridgeEvent::DeadLettered {
                     queue,
                     offset: source.offset,

@@ -126,14 +126,18 @@ impl Lane {
 
     /// Completes the start or the handover, and starts over, which saves the result.
     fn set_floor(&mut self, cx: &mut Context, floor: Option<Floor>) {
-        let (handover, placement) = (self.placement.handover, &mut self.placement);
+        let handover = self.placement.handover;
+        let placement = &mut self.placement;
         let is_leaving = handover > Some(Handover::Unknown);
         placement.is_dirty |= placement.needs_start || is_leaving || placement.choice.floor != floor;
-        (placement.choice.floor, placement.needs_start, placement.may_have_sent) = (floor, false, false);
+        placement.choice.floor = floor;
+        placement.needs_start = false;
+        placement.may_have_sent = false;
         if let Some(target) = placement.choice.target.take_if(|_| is_leaving) {
             let offset = floor.map_or(self.progress.start, |floor| floor.position.offset + 1);
             let may_repeat = handover >= Some(Handover::Replaced) && offset < self.progress.end;
-            let (queue, broker) = (self.queue.clone(), target.broker.clone());
+            let queue = self.queue.clone();
+            let broker = target.broker.clone();
             cx.events.push_back(BridgeEvent::Moved { queue, broker, offset, may_repeat });
             placement.choice.generation += 1;
             // New messages must follow the migrated ones, which have kept their queue ID.
@@ -141,11 +145,13 @@ impl Lane {
             placement.is_floor_unverified = placement.heir.is_some();
             let next = placement.heir.take().or(kept);
             if next.as_ref() != Some(&target.broker) {
-                (placement.choice.replaced_at, placement.choice.peers) = (0, Vec::new());
+                placement.choice.replaced_at = 0;
+                placement.choice.peers = Vec::new();
             }
             placement.former_queue = Some(target.queue_id);
             placement.choice.target = next.map(|broker| Target { broker, ..target });
-            (self.destination, self.has_opened) = (None, false);
+            self.destination = None;
+            self.has_opened = false;
             self.name_lane(cx);
         }
         self.record_destination(cx);

@@ -28,7 +28,8 @@ impl Lane {
     pub(super) fn follow_log(&mut self, cx: &mut Context, target: &Target) -> Result<bool, Blocked> {
         cx.cluster_mut(Side::Remote).routes.track(TEMPLATE_TOPIC);
         let mut others = masters(route(cx, Side::Remote, TEMPLATE_TOPIC)?);
-        let (mut brokers, choice) = (self.destination_masters(cx), &self.placement.choice);
+        let mut brokers = self.destination_masters(cx);
+        let choice = &self.placement.choice;
         if brokers.is_empty() || brokers.iter().any(|(name, _)| *name == target.broker) {
             return Ok(false);
         }
@@ -45,15 +46,17 @@ impl Lane {
             return Ok(true);
         }
         let routes = &cx.cluster(Side::Remote).routes;
-        let (new_name, at_address) =
-            (routes.new_name(&target.broker), routes.name_at(|at| mix_text(0, at) == choice.address));
+        let new_name = routes.new_name(&target.broker);
+        let at_address = routes.name_at(|at| mix_text(0, at) == choice.address);
         let heir = brokers.iter().find(|(name, _)| new_name == Some(name) || at_address == Some(name));
         let current = route(cx, Side::Remote, &self.names.mapping.destination.topic)?;
         let listed = &current.queues;
         let is_down = listed.iter().any(|queues| queues.broker == target.broker);
         if self.is_replaced(cx) && !is_down {
             self.require_all_brokers(cx)?;
-            (self.placement.handover, self.has_lanes, self.destination) = (Some(Handover::Retired), Some(true), None);
+            self.placement.handover = Some(Handover::Retired);
+            self.has_lanes = Some(true);
+            self.destination = None;
             self.search_by_key(cx);
             return Ok(true);
         } else if let Some((name, _)) = heir {
@@ -74,7 +77,9 @@ impl Lane {
     pub(super) fn rename_target(&mut self, cx: &mut Context, name: &str) {
         if let Some(target) = &mut self.placement.choice.target {
             cx.cluster_mut(Side::Remote).routes.record_rename(&target.broker, name);
-            (target.broker, self.destination, self.placement.is_dirty) = (name.into(), None, true);
+            target.broker = name.into();
+            self.destination = None;
+            self.placement.is_dirty = true;
         }
         self.record_destination(cx);
     }
@@ -96,13 +101,15 @@ impl Lane {
 
     /// Makes the lane wait for a new route of its remote topic before it connects.
     pub(super) fn require_current_route(&mut self, cx: &mut Context) {
-        let (routes, topic) = (&mut cx.cluster_mut(Side::Remote).routes, &self.names.mapping.destination.topic);
+        let routes = &mut cx.cluster_mut(Side::Remote).routes;
+        let topic = &self.names.mapping.destination.topic;
         routes.refresh(topic);
         self.placement.stale_routes = Some(routes.count(topic));
     }
 
     pub(super) fn await_current_route(&self, cx: &Context) -> Result<(), Blocked> {
-        let (routes, topic) = (&cx.cluster(Side::Remote).routes, &self.names.mapping.destination.topic);
+        let routes = &cx.cluster(Side::Remote).routes;
+        let topic = &self.names.mapping.destination.topic;
         if self.placement.stale_routes == Some(routes.count(topic)) {
             return Err(Blocked::Pending(routes.fault(topic).cloned()));
         }
@@ -118,7 +125,8 @@ impl Lane {
 
     /// Returns whether an operator has retired or migrated the remote target since the lane last used it.
     fn is_replaced(&self, cx: &Context) -> bool {
-        let (routes, choice) = (&cx.cluster(Side::Remote).routes, &self.placement.choice);
+        let routes = &cx.cluster(Side::Remote).routes;
+        let choice = &self.placement.choice;
         let replaced_at = |to: &Target| routes.replaced_at(&self.names.mapping.destination.topic, &to.broker);
         choice.target.as_ref().map_or(0, replaced_at) > choice.replaced_at
     }
@@ -143,7 +151,8 @@ impl Lane {
 
     /// Notes what identifies the remote target now. Returns whether the choice has to be saved.
     pub(super) fn record_destination(&mut self, cx: &Context) -> bool {
-        let (routes, mut choice) = (&cx.cluster(Side::Remote).routes, self.placement.choice.clone());
+        let routes = &cx.cluster(Side::Remote).routes;
+        let mut choice = self.placement.choice.clone();
         let (Side::Local, Some(Target { broker, .. })) = (self.queue.side, &self.placement.choice.target) else {
             return false;
         };

@@ -243,7 +243,8 @@ impl Lane {
             target.is_some_and(|to| has_moved(self.queue.side.other(), &to.broker, &self.destination));
         if source_moved {
             self.progress.distrust_source();
-            (self.source, self.reader.long_poll) = (None, None);
+            self.source = None;
+            self.reader.long_poll = None;
         }
         if destination_moved {
             self.destination = None;
@@ -288,7 +289,8 @@ impl Lane {
         if fault.is_some() && self.is_busy() {
             self.connection.on_interrupted(&self.queue);
         }
-        let (side, mapping) = (self.queue.side, &self.names.mapping);
+        let side = self.queue.side;
+        let mapping = &self.names.mapping;
         cx.cluster_mut(side).routes.invalidate(&mapping.source.topic);
         cx.cluster_mut(side.other()).routes.invalidate(&mapping.destination.topic);
         if self.placement.may_create_topic {
@@ -302,7 +304,9 @@ impl Lane {
 
     /// Forgets all requests in flight, and starts over at `at`.
     fn restart(&mut self, at: Instant) {
-        (self.phase, self.awaited, self.repeat_at) = (Phase::Waiting(at), None, None);
+        self.phase = Phase::Waiting(at);
+        self.awaited = None;
+        self.repeat_at = None;
         self.reader.clear();
         self.writer.clear();
         self.dead_letters.clear();
@@ -310,7 +314,8 @@ impl Lane {
 
     /// Records that the lane works.
     fn recover(&mut self) {
-        (self.fault, self.is_throttled) = (None, false);
+        self.fault = None;
+        self.is_throttled = false;
         self.backoff.reset();
     }
 
@@ -340,7 +345,8 @@ impl Lane {
 
     /// Describes a refusal by the destination's broker.
     fn destination_refused(&self, response: &Response<'_>) -> Fault {
-        let (side, topic) = (self.queue.side.other(), &self.names.destination);
+        let side = self.queue.side.other();
+        let topic = &self.names.destination;
         let broker = self.placement.choice.target.as_ref().map_or("", |target| &target.broker);
         let request = format!("cannot write to topic '{topic}' on {side} broker '{broker}'");
         Fault::refused(&request, response, "the bridge needs Pub on the topic")
@@ -353,7 +359,8 @@ impl Lane {
 
     /// Reports that another bridge uses the lane.
     fn record_conflict(&mut self, cx: &Context) {
-        let (name, side) = (&cx.config.name, self.queue.side.other());
+        let name = &cx.config.name;
+        let side = self.queue.side.other();
         let message: String = format!(
             "another bridge named '{name}' has written to the {side} topic '{}' in the last 2 minutes, so each waits up to 30 s for its turn; give each bridge its own name",
             self.names.destination

@@ -113,13 +113,15 @@ impl Placement {
     pub fn correct_queue(&mut self, broker: &str, queue_id: u64) {
         let target = self.choice.target.as_mut().filter(|it| self.is_queue_unverified && it.broker == broker);
         if let Some(target) = target.filter(|it| queue_id < self.queue_count as u64 && queue_id != it.queue_id as u64) {
-            (target.queue_id, self.is_dirty) = (queue_id as i32, true);
+            target.queue_id = queue_id as i32;
+            self.is_dirty = true;
         }
     }
 
     /// Makes the next attempt save a choice that could not be saved before, and look for its log again.
     pub fn on_failure(&mut self) {
-        (self.stale_routes, self.has_located) = (None, false);
+        self.stale_routes = None;
+        self.has_located = false;
         self.is_dirty |= core::mem::take(&mut self.is_deferred);
     }
 }
@@ -139,8 +141,10 @@ impl Lane {
 
     pub(super) fn try_start(&mut self, cx: &mut Context) -> Result<(), Blocked> {
         let names = self.names.clone();
-        let (side, mapping) = (names.side, &names.mapping);
-        (self.placement.handover, self.placement.heir) = (None, None);
+        let side = names.side;
+        let mapping = &names.mapping;
+        self.placement.handover = None;
+        self.placement.heir = None;
         let listed = queues_on(route(cx, side, &mapping.source.topic)?, &self.queue.broker);
         // A broker loses its last known address only when another broker takes that address.
         let is_replaced = listed.is_none() && cx.cluster(side).routes.master(&self.queue.broker).is_none();
@@ -148,7 +152,10 @@ impl Lane {
             || cx.sources[names.index].is_former(&self.queue.broker)
             || listed.is_some_and(|queues| mapping.source.lite.is_none() && queues.read_queues <= self.queue.id)
         {
-            (self.phase, self.fault, self.source, self.reader.long_poll) = (Phase::Retired, None, None, None);
+            self.phase = Phase::Retired;
+            self.fault = None;
+            self.source = None;
+            self.reader.long_poll = None;
             return Ok(());
         }
         let source_queues = listed.map_or(1, |queues| queues.read_queues).max(1);
@@ -188,7 +195,8 @@ impl Lane {
     /// Opens the lane on its target, or looks for the target's log.
     fn connect(&mut self, cx: &mut Context, target: &Target, source_queues: i32) -> Result<(), Blocked> {
         let names = self.names.clone();
-        let (side, topic) = (names.side.other(), &names.mapping.destination.topic);
+        let side = names.side.other();
+        let topic = &names.mapping.destination.topic;
         self.await_current_route(cx)?;
         let queues = queues_on(route(cx, side, topic)?, &target.broker).cloned();
         if queues.is_none() && side == Side::Remote && self.follow_log(cx, target)? {
@@ -248,7 +256,8 @@ impl Lane {
     /// Picks a destination by hash, and checks the other brokers of the topic for entries of the lane.
     fn survey(&mut self, cx: &mut Context, source_queues: i32) -> Result<(), Blocked> {
         let names = self.names.clone();
-        let (side, destination) = (self.queue.side.other(), &names.mapping.destination);
+        let side = self.queue.side.other();
+        let destination = &names.mapping.destination;
         let existing = route(cx, side, &destination.topic)?.clone();
         if let Some(broker) = existing.brokers.iter().find(|broker| broker.master().is_none()) {
             return Err(away(side, &broker.name));
@@ -344,20 +353,24 @@ impl Lane {
         let Some((broker, address)) = step.brokers.first() else {
             match step.action {
                 Action::Recall => {
-                    (self.placement.choice.origin, self.placement.needs_start) =
-                        (mix_text(0, &self.queue.broker), true);
+                    self.placement.choice.origin = mix_text(0, &self.queue.broker);
+                    self.placement.needs_start = true;
                     self.name_lane(cx);
                 }
                 Action::Survey => {
-                    let (routes, choice) = (&cx.cluster(self.queue.side.other()).routes, &mut self.placement.choice);
+                    let routes = &cx.cluster(self.queue.side.other()).routes;
+                    let choice = &mut self.placement.choice;
                     let target = self.placement.candidate.take().filter(|it| routes.master(&it.broker).is_some());
-                    (choice.target, choice.replaced_at, choice.peers) = (target, 0, Vec::new());
+                    choice.target = target;
+                    choice.replaced_at = 0;
+                    choice.peers = Vec::new();
                     // A restored edge may have lost the choice under which it left a replaced or read-only log.
                     let topic = &self.names.mapping.destination.topic;
                     let is_shrinking = routes.get(topic).is_some_and(|route| !route.queues.iter().all(is_writable));
                     let has_changed = is_shrinking || !routes.replaced(topic).is_empty();
                     self.placement.may_have_sent |= choice.generation == 0 && has_changed;
-                    (self.placement.is_dirty, self.placement.is_queue_unverified) = (true, true);
+                    self.placement.is_dirty = true;
+                    self.placement.is_queue_unverified = true;
                     self.record_destination(cx);
                 }
                 Action::Locate => {}
@@ -369,16 +382,20 @@ impl Lane {
             return self.start(cx);
         };
         let lane = self.names.choice_lane(&cx.config.name, self.queue.id, &self.queue.broker);
-        let (topic, writer) = (cx.dead_letter_topic.clone(), cx.writer.clone());
-        let (topic, lane) = (&*topic, &*lane);
+        let topic = cx.dead_letter_topic.clone();
+        let writer = cx.writer.clone();
+        let topic = &*topic;
+        let lane = &*lane;
         let position = self.choice_for(broker).encode();
         let (side, request) = match step.action {
             Action::Survey | Action::Locate | Action::FindStart => {
-                let (topic, lane) = (&*self.names.destination, &*self.placement.name);
+                let topic = &*self.names.destination;
+                let lane = &*self.placement.name;
                 (self.queue.side.other(), LaneRequest::Read { topic, lane, from: 0, max: 1 })
             }
             Action::FindQueue(from) => {
-                let (topic, lane) = (&*self.names.destination, &*self.placement.name);
+                let topic = &*self.names.destination;
+                let lane = &*self.placement.name;
                 (self.queue.side.other(), LaneRequest::Read { topic, lane, from, max: MAX_READ })
             }
             Action::Save(end) => (Side::Local, LaneRequest::Mark { topic, lane, end, position: &position }),
@@ -410,9 +427,11 @@ impl Lane {
                     if let Some(target) = choice.target.as_mut().filter(|target| target.broker == THIS_BROKER) {
                         target.broker = broker;
                     }
-                    (self.placement.may_have_sent, self.placement.choice) = (choice.target.is_some(), choice);
+                    self.placement.may_have_sent = choice.target.is_some();
+                    self.placement.choice = choice;
                     self.name_lane(cx);
-                    (self.placement.is_saved, self.phase) = (true, Phase::Waiting(Instant(0)));
+                    self.placement.is_saved = true;
+                    self.phase = Phase::Waiting(Instant(0));
                     return Ok(());
                 }
             }
@@ -477,8 +496,8 @@ impl Lane {
     pub(super) fn name_lane(&mut self, cx: &Context) {
         let Choice { origin, generation, .. } = self.placement.choice;
         let (id, name) = self.names.lane(&cx.config.name, self.queue.id, origin);
-        (self.placement.id, self.placement.name) =
-            (id, if generation > 0 { format!("{name}:{generation}") } else { name });
+        self.placement.id = id;
+        self.placement.name = if generation > 0 { format!("{name}:{generation}") } else { name };
     }
 
     /// Returns the choice as it is saved on the local broker `saved_on`.

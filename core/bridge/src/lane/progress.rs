@@ -86,18 +86,23 @@ impl Progress {
     pub fn resume_at(&mut self, offset: u64) {
         self.last = self.last.filter(|last| last.offset + 1 == offset);
         if self.offset != Some(offset) {
-            (self.oldest_at, self.dated_offset) = (None, None);
+            self.oldest_at = None;
+            self.dated_offset = None;
         }
-        (self.offset, self.is_verified) = (Some(offset), true);
+        self.offset = Some(offset);
+        self.is_verified = true;
     }
 
     pub const fn acknowledge(&mut self, position: Position) {
-        (self.offset, self.last) = (Some(position.offset + 1), Some(position));
+        self.offset = Some(position.offset + 1);
+        self.last = Some(position);
     }
 
     /// Records that the source may have lost messages and commits.
     pub const fn distrust_source(&mut self) {
-        (self.is_verified, self.committed, self.dated_offset) = (false, None, None);
+        self.is_verified = false;
+        self.committed = None;
+        self.dated_offset = None;
     }
 
     /// Records that the source's offsets may have been reused, so that earlier gaps say nothing about new ones.
@@ -108,7 +113,9 @@ impl Progress {
     }
 
     pub fn set_bounds(&mut self, start: u64, end: u64) {
-        (self.start, self.end, self.has_bounds) = (start, end, true);
+        self.start = start;
+        self.end = end;
+        self.has_bounds = true;
         self.first_start.get_or_insert(start);
     }
 
@@ -137,7 +144,8 @@ impl Progress {
 
     pub fn on_failure(&mut self, ticket: Ticket, retry_at: Instant) {
         if self.commit.take_if(|commit| *commit == ticket).is_some() {
-            (self.committed, self.commit_at) = (None, retry_at);
+            self.committed = None;
+            self.commit_at = retry_at;
         }
         if self.measurement.take_if(|(measurement, _)| *measurement == ticket).is_some() {
             self.measure_at = self.measure_at.max(retry_at);
@@ -174,7 +182,8 @@ impl Lane {
         let request =
             Request::UpdateOffset { group: &group, queue: self.source_queue(), offset: offset as i64, last_read: None };
         self.progress.commit = self.send_to_source(cx, &request);
-        (self.progress.committed, self.progress.commit_at) = (Some(offset), cx.now.mono.plus_ms(COMMIT_INTERVAL_MS));
+        self.progress.committed = Some(offset);
+        self.progress.commit_at = cx.now.mono.plus_ms(COMMIT_INTERVAL_MS);
     }
 
     pub(super) fn commit_refused(&self, cx: &Context, response: &Response<'_>) -> Fault {
@@ -194,7 +203,8 @@ impl Lane {
     }
 
     fn measure(&mut self, cx: &mut Context, measure: Measure) {
-        let (queue, group) = (self.source_queue(), cx.group.clone());
+        let queue = self.source_queue();
+        let group = cx.group.clone();
         let ticket = match measure {
             Measure::Committed => {
                 self.send_to_source(cx, &Request::QueryOffset { group: &group, queue, zero_if_none: false })
@@ -214,8 +224,8 @@ impl Lane {
             return;
         };
         let offset = response.offset().ok().filter(|_| response.is_success()).map(|offset| offset.max(0) as u64);
-        let (is_searching, progress) =
-            (matches!(self.phase, Phase::Searching(_) | Phase::SearchingByKey(_)), &mut self.progress);
+        let is_searching = matches!(self.phase, Phase::Searching(_) | Phase::SearchingByKey(_));
+        let progress = &mut self.progress;
         match (measure, offset) {
             (Measure::Committed, _) => {
                 if !progress.is_verified && (offset.is_some() || response.code == Code::QUERY_NOT_FOUND) {
@@ -239,8 +249,8 @@ impl Lane {
             }
             (Measure::Oldest(offset), _) if response.is_success() => {
                 let source = SourceRecord::first(response.body, self.names.light_queue());
-                (progress.oldest_at, progress.dated_offset) =
-                    (source.map(|source| source.record.stored_at), Some(offset));
+                progress.oldest_at = source.map(|source| source.record.stored_at);
+                progress.dated_offset = Some(offset);
             }
             _ => {}
         }
@@ -251,7 +261,8 @@ impl Lane {
             self.progress.commit_fault = None;
             return;
         }
-        (self.progress.committed, self.progress.commit_at) = (None, cx.now.mono.plus_ms(COMMIT_RETRY_MS));
+        self.progress.committed = None;
+        self.progress.commit_at = cx.now.mono.plus_ms(COMMIT_RETRY_MS);
         let is_missing = response.code == Code::SUBSCRIPTION_GROUP_NOT_EXIST;
         if let Some(address) = self.source.as_ref().filter(|_| is_missing) {
             update_group(cx, self.queue.side, address, None, Owner::Ignored);
@@ -265,13 +276,15 @@ impl Lane {
 
     /// Counts and reports the missing offsets `from..to`. `to` is `None` if the size of the gap is unknown.
     pub(super) fn record_gap(&mut self, cx: &mut Context, from: u64, to: Option<u64>) {
-        let (mut offset, end) = (from, to.unwrap_or(from + 1));
+        let mut offset = from;
+        let end = to.unwrap_or(from + 1);
         if from == 0 {
             offset = self.progress.first_start.unwrap_or(0).min(end);
             self.record_late_start(cx, offset);
         }
         offset = offset.max(self.progress.first_stored.as_ref().map_or(0, |stored| stored.start));
-        let (gaps, whole) = (&mut self.progress.gaps, offset..end);
+        let gaps = &mut self.progress.gaps;
+        let whole = offset..end;
         if whole.is_empty() {
             return;
         }

@@ -88,7 +88,10 @@ pub struct Pulled {
 impl Reader {
     pub fn clear(&mut self) {
         self.truncate(0);
-        (self.buffer, self.consumed, self.has_bounds, self.lite_gap) = (Vec::new(), 0, false, None);
+        self.buffer = Vec::new();
+        self.consumed = 0;
+        self.has_bounds = false;
+        self.lite_gap = None;
     }
 
     pub fn awaits(&self, ticket: Ticket) -> bool {
@@ -120,7 +123,9 @@ impl Lane {
     pub(super) fn start_copying(&mut self, offset: u64, run: u64) {
         self.count_unacknowledged(offset);
         self.progress.resume_at(offset);
-        (self.reader.delivered, self.writer.run, self.phase) = (offset, run, Phase::Copying);
+        self.reader.delivered = offset;
+        self.writer.run = run;
+        self.phase = Phase::Copying;
     }
 
     /// Sends the buffered records, and requests more.
@@ -129,7 +134,8 @@ impl Lane {
             let buffer = core::mem::take(&mut self.reader.buffer);
             match self.forward(cx, &buffer[self.reader.consumed..]) {
                 Ok(len) if self.reader.consumed + len < buffer.len() => {
-                    (self.reader.buffer, self.reader.consumed) = (buffer, self.reader.consumed + len);
+                    self.reader.buffer = buffer;
+                    self.reader.consumed += len;
                 }
                 Ok(_) => self.reader.consumed = 0,
                 Err(fault) => return self.pause(cx, fault),
@@ -152,13 +158,16 @@ impl Lane {
             let Pull { from, to: Some(to), is_refused: true, .. } = self.reader.pulls[index] else { continue };
             let Some(ticket) = self.pull(cx, from, (to - from, MAX_PULL_BYTES), 0) else { return };
             let pull = &mut self.reader.pulls[index];
-            (pull.ticket, pull.sent_at, pull.is_refused) = (ticket, cx.now.mono, false);
+            pull.ticket = ticket;
+            pull.sent_at = cx.now.mono;
+            pull.is_refused = false;
         }
     }
 
     /// Delays further pulls after a busy source has refused one. The lane keeps the records of all other pulls.
     fn on_pull_refused(&mut self, cx: &mut Context, index: usize, response: &Response<'_>) {
-        let (now, pull) = (cx.now.mono, &mut self.reader.pulls[index]);
+        let now = cx.now.mono;
+        let pull = &mut self.reader.pulls[index];
         let is_long_poll = pull.is_long_poll;
         pull.is_refused = true;
         cx.windows[self.queue.side as usize].shrink(pull.bytes);
@@ -178,7 +187,9 @@ impl Lane {
 
     /// Requests the records after the last requested one, if the window allows it.
     fn pull_next(&mut self, cx: &mut Context) -> Option<()> {
-        let (reader, used, mut budget) = (&self.reader, self.usage().total(), cx.budget);
+        let reader = &self.reader;
+        let used = self.usage().total();
+        let mut budget = cx.budget;
         budget.share = self.pacers(cx).map(Pacer::read_ahead_bytes).fold(budget.share, usize::min);
         let from = reader.pulls.back().map_or(Some(reader.delivered), |pull| pull.to)?;
         // After a refusal, the lane reads no more than its next send can carry.
@@ -294,8 +305,8 @@ impl Lane {
     /// Makes the range of an answered pull end at `next`, and keeps the following ranges adjacent to it.
     fn resize_range(&mut self, cx: &mut Context, index: usize, next: u64, (count, bytes): (u64, usize)) {
         let reader = &mut self.reader;
-        let (to, expected) =
-            (reader.pulls[index].to.replace(next), core::mem::replace(&mut reader.pulls[index].bytes, bytes));
+        let to = reader.pulls[index].to.replace(next);
+        let expected = core::mem::replace(&mut reader.pulls[index].bytes, bytes);
         reader.pull_bytes = reader.pull_bytes - expected + bytes;
         let Some(to) = to else { return };
         if next >= to {
@@ -327,8 +338,10 @@ impl Lane {
     /// Completes the first pull, whose records these are.
     fn deliver(&mut self, cx: &mut Context, records: &[u8], count: u64) -> Result<(), Fault> {
         let Some(pull) = self.reader.pulls.pop_front() else { return Ok(()) };
-        let (from, next) = (pull.from, pull.to.unwrap_or(pull.from));
-        (self.reader.pull_bytes, self.reader.delivered) = (self.reader.pull_bytes - pull.bytes, next);
+        let from = pull.from;
+        let next = pull.to.unwrap_or(pull.from);
+        self.reader.pull_bytes -= pull.bytes;
+        self.reader.delivered = next;
         let first = SourceRecord::first(records, self.names.light_queue());
         let missing_to = next.saturating_sub(count).max(from);
         if self.names.light_queue().is_none() {

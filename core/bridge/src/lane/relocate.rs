@@ -59,7 +59,8 @@ impl Lane {
 
     pub(super) fn probe(&mut self, cx: &mut Context, search: RelocationSearch) {
         let count = if search.writer.is_some() && search.probes.is_empty() { 256 } else { 1 };
-        (self.awaited, self.phase) = (self.peek(cx, search.offset, count), Phase::Relocating(search));
+        self.awaited = self.peek(cx, search.offset, count);
+        self.phase = Phase::Relocating(search);
     }
 
     pub(super) fn on_probed(
@@ -68,11 +69,14 @@ impl Lane {
         mut search: RelocationSearch,
         response: &Response<'_>,
     ) -> Result<(), Fault> {
-        let (pulled, names) = (self.read_bounds(response)?, self.names.clone());
+        let pulled = self.read_bounds(response)?;
+        let names = self.names.clone();
         let records = if response.is_success() { response.body } else { &[] };
-        let (topic, first) = (&*names.mapping.source.topic, SourceRecord::first(records, names.light_queue()));
+        let topic = &*names.mapping.source.topic;
+        let first = SourceRecord::first(records, names.light_queue());
         let original = first.and_then(|first| first.original(topic));
-        let (mut next, mut has_anchor) = (None, false);
+        let mut next = None;
+        let mut has_anchor = false;
         if let Some(Probe { anchor, broker, is_for_copy, .. }) = search.probes.pop() {
             let is_renamed = first.is_some_and(|first| first.position(anchor.run) == anchor);
             let is_migrated = original.filter(|_| is_for_copy).is_some_and(|(lane, position)| {
@@ -137,7 +141,8 @@ impl Lane {
         {
             return false;
         }
-        (self.placement.choice.target, self.placement.is_dirty) = (target, true);
+        self.placement.choice.target = target;
+        self.placement.is_dirty = true;
         true
     }
 

@@ -63,9 +63,12 @@ impl Lane {
         if let Some(offset) = self.writer.known_offset.take() {
             return self.resume(cx, offset, 0);
         }
-        let (topic, lane, writer) = (&*self.names.destination, &*self.placement.name, cx.writer.clone());
+        let topic = &*self.names.destination;
+        let lane = &*self.placement.name;
+        let writer = cx.writer.clone();
         let request = Request::Lane(LaneRequest::Open { topic, lane, writer: &writer, durable: true });
-        (self.awaited, self.phase) = (self.send_to_destination(cx, &request), Phase::Opening);
+        self.awaited = self.send_to_destination(cx, &request);
+        self.phase = Phase::Opening;
     }
 
     pub(super) fn on_opened(&mut self, cx: &mut Context, response: &Response<'_>) -> Result<(), Fault> {
@@ -90,7 +93,9 @@ impl Lane {
         if !self.has_opened {
             cx.received[self.names.index].reload();
         }
-        (self.has_lanes, self.has_opened, self.writer.lane_end) = (Some(true), true, state.end);
+        self.has_lanes = Some(true);
+        self.has_opened = true;
+        self.writer.lane_end = state.end;
         let last = state.last.filter(|last| last.index < state.end);
         if last.is_none() && self.placement.may_have_sent && self.queue.side == Side::Local {
             self.on_entries_missing(cx);
@@ -118,7 +123,9 @@ impl Lane {
             self.start_copying(self.progress.offset.unwrap_or(0), state.end);
             return Ok(());
         }
-        let (start, high, awaits) = (state.start.min(last.index), state.end, Awaits::Entry(last.index));
+        let start = state.start.min(last.index);
+        let high = state.end;
+        let awaits = Awaits::Entry(last.index);
         let search = Search { start, high, run_start: high, best: None, unseen: None, has_bounds: false, awaits };
         self.examine(cx, search, &last);
         Ok(())
@@ -152,7 +159,8 @@ impl Lane {
         match search.awaits {
             Awaits::Entry(_) => self.continue_search(cx, search),
             Awaits::Record(_, position) | Awaits::Recheck(position) => {
-                (self.awaited, self.phase) = (self.peek(cx, position.offset, 1), Phase::Searching(search));
+                self.awaited = self.peek(cx, position.offset, 1);
+                self.phase = Phase::Searching(search);
             }
         }
     }
@@ -161,7 +169,8 @@ impl Lane {
         match Position::parse(&entry.position) {
             Some(position) if !search.has_bounds || position.offset < self.progress.end => {
                 search.awaits = Awaits::Record(entry.index, position);
-                (self.awaited, self.phase) = (self.peek(cx, position.offset, 1), Phase::Searching(search));
+                self.awaited = self.peek(cx, position.offset, 1);
+                self.phase = Phase::Searching(search);
             }
             position => {
                 search.record(
@@ -198,7 +207,8 @@ impl Lane {
     fn continue_search(&mut self, cx: &mut Context, mut search: Search) {
         let is_source_empty = search.has_bounds && self.progress.end == 0;
         if let Some(from) = search.next_index().filter(|_| !is_source_empty) {
-            let (topic, lane) = (&*self.names.destination, &*self.placement.name);
+            let topic = &*self.names.destination;
+            let lane = &*self.placement.name;
             search.awaits = Awaits::Entry(from);
             self.awaited =
                 self.send_to_destination(cx, &Request::Lane(LaneRequest::Read { topic, lane, from, max: 1 }));
@@ -231,7 +241,8 @@ impl Lane {
             self.progress.resume_at(self.progress.end);
             self.reader.was_caught_up = true;
             self.recover();
-            (self.awaited, self.phase) = (self.long_poll(cx, self.progress.end, (1, 1)), Phase::Watching);
+            self.awaited = self.long_poll(cx, self.progress.end, (1, 1));
+            self.phase = Phase::Watching;
             return;
         }
         // A lane that two bridges share always ends with the other bridge's entries.

@@ -17,7 +17,8 @@ const SPREAD_MS: u64 = 20;
 impl Lane {
     /// Records a refusal for a quota, and returns the time of the next attempt.
     pub(super) fn throttle(&mut self, now: Instant, delay_ms: u64) -> Instant {
-        (self.is_throttled, self.fault) = (true, None);
+        self.is_throttled = true;
+        self.fault = None;
         now.plus_ms(delay_ms + self.backoff.jitter(2 * SPREAD_MS) - SPREAD_MS)
     }
 
@@ -29,7 +30,8 @@ impl Lane {
             Phase::Searching(search) => self.repeat_search_request(cx, search),
             Phase::SearchingByKey(search) => self.repeat_key_search_request(cx, search),
             Phase::Watching => {
-                (self.awaited, self.phase) = (self.long_poll(cx, self.progress.end, (1, 1)), Phase::Watching);
+                self.awaited = self.long_poll(cx, self.progress.end, (1, 1));
+                self.phase = Phase::Watching;
             }
             Phase::Copying => self.repeat_dead_letter(cx),
             Phase::Flooring(step) => self.take_floor_step(cx, step),
@@ -39,7 +41,8 @@ impl Lane {
     }
 
     pub(super) fn is_paced_by(&self, pacer: &Pacer) -> bool {
-        let (side, topic) = (self.queue.side.other(), &self.names.mapping.destination.topic);
+        let side = self.queue.side.other();
+        let topic = &self.names.mapping.destination.topic;
         self.destination.as_ref().is_some_and(|address| pacer.applies_to((side, server_of(address)), topic))
     }
 

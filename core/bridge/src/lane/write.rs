@@ -102,7 +102,9 @@ impl Writer {
         if !self.sends.is_empty() {
             self.abandoned = self.sends.drain(..).collect();
         }
-        (self.bytes, self.unmarked, self.known_offset) = (0, None, None);
+        self.bytes = 0;
+        self.unmarked = None;
+        self.known_offset = None;
     }
 
     pub fn awaits(&self, ticket: Ticket) -> bool {
@@ -133,7 +135,8 @@ impl Writer {
     /// Passes over a record. `skipped` is 1 for a loop or a repeat, and 0 otherwise.
     pub fn pass_over(&mut self, position: Position, stored_at: Unix, skipped: u64, mark_at: Instant) {
         let unmarked = self.unmarked.get_or_insert(Unmarked { position, skipped: 0, stored_at, mark_at });
-        (unmarked.position, unmarked.mark_at) = (position, unmarked.mark_at.min(mark_at));
+        unmarked.position = position;
+        unmarked.mark_at = unmarked.mark_at.min(mark_at);
         unmarked.skipped += skipped;
     }
 }
@@ -149,7 +152,8 @@ impl Lane {
                 self.writer.probe();
                 return Err(self.malformed("a record without an offset"));
             };
-            let (position, stored_at) = (first.position(self.writer.run), first.record.stored_at);
+            let position = first.position(self.writer.run);
+            let stored_at = first.record.stored_at;
             let received = &mut cx.received[self.names.index];
             if self.queue.side == Side::Remote
                 && !received.is_needed
@@ -207,14 +211,16 @@ impl Lane {
         let copier = self.copier(&cx.config.name, &self.names);
         let max_bytes =
             cx.budget.share.clamp(MIN_BATCH_BYTES, MAX_BATCH_BYTES).min(self.writer.size_limit.unwrap_or(usize::MAX));
-        let (len, bytes) = (first.record.size(), copier.max_entry_len(&first));
+        let len = first.record.size();
+        let bytes = copier.max_entry_len(&first);
         let mut batch = Batch { first, last: first, len, count: 1, skipped: 0, bytes };
         // Apache's broker is not known to enter the messages of a batch in their lite topics.
         let is_single = |source: &SourceRecord<'_>| self.has_lanes != Some(true) && copier.lite_topic(source).is_some();
         if is_single(&first) {
             return batch;
         }
-        let (mut at, mut skipped) = (len, 0);
+        let mut at = len;
+        let mut skipped = 0;
         while let Some(next) = SourceRecord::first(&records[at..], self.names.light_queue()) {
             at += next.record.size();
             if is_skipped(&next, &copier, &cx.received[self.names.index], &cx.sources[self.names.index]) {
@@ -237,7 +243,9 @@ impl Lane {
     /// maximum size.
     fn send_batch(&mut self, cx: &mut Context, batch: &Batch<'_>, records: &[u8]) {
         let (Some(address), Some(target)) = (&self.destination, &self.placement.choice.target) else { return };
-        let (copier, first, header) = (self.copier(&cx.config.name, &self.names), &batch.first, &mut cx.scratch);
+        let copier = self.copier(&cx.config.name, &self.names);
+        let first = &batch.first;
+        let header = &mut cx.scratch;
         header.clear();
         if batch.count == 1 {
             copier.write_properties(first, first.record.born_at, header);
@@ -307,8 +315,8 @@ impl Lane {
         let Some(Unmarked { position, skipped, stored_at, mark_at }) = self.writer.unmarked else {
             if self.writer.is_idle() && self.awaited.is_none() && !self.reader.has_unsent_records() {
                 // This also passes a gap at the end of the queue.
-                (self.progress.offset, self.progress.oldest_at) =
-                    (Some(self.reader.delivered), self.progress.oldest_at.filter(|_| self.is_busy()));
+                self.progress.oldest_at = self.progress.oldest_at.filter(|_| self.is_busy());
+                self.progress.offset = Some(self.reader.delivered);
                 if self.reader.has_bounds && !self.is_busy() {
                     // No response will follow that could clear an earlier error.
                     self.connection.on_progress();
@@ -323,7 +331,9 @@ impl Lane {
             self.progress.acknowledge(position);
             self.finish_skipping(cx);
         } else if self.has_lanes == Some(true) && (mark_at <= cx.now.mono || cx.is_stopping) {
-            let (topic, lane, end) = (&*self.names.destination, &*self.placement.name, self.writer.lane_end);
+            let topic = &*self.names.destination;
+            let lane = &*self.placement.name;
+            let end = self.writer.lane_end;
             let request =
                 Request::Lane(LaneRequest::Mark { topic, lane, end, position: &position.encode(self.placement.id) });
             let Some(ticket) = self.send_to_destination(cx, &request) else { return };
@@ -338,7 +348,8 @@ impl Lane {
                 sent_at,
                 is_acknowledged: false,
             });
-            (self.writer.lane_end, self.writer.unmarked) = (end + 1, None);
+            self.writer.lane_end = end + 1;
+            self.writer.unmarked = None;
         }
     }
 
@@ -407,8 +418,8 @@ impl Lane {
             self.on_send_throttled(cx, response, delay_ms, load);
         } else if is_invalid && send.count > 1 {
             let earlier = self.writer.suspect.map_or(self.writer.size_limit, |(_, earlier)| earlier);
-            (self.writer.suspect, self.writer.size_limit) =
-                (Some((send.position.offset, earlier)), Some(send.bytes / 2));
+            self.writer.suspect = Some((send.position.offset, earlier));
+            self.writer.size_limit = Some(send.bytes / 2);
             self.restart(Instant(0));
         } else if is_invalid && send.count == 1 {
             self.writer.size_limit = self.writer.suspect.take().map_or(self.writer.size_limit, |(_, earlier)| earlier);
@@ -442,7 +453,8 @@ impl Lane {
 
     pub(super) fn copier<'a>(&self, bridge: &'a str, names: &'a Names) -> Copier<'a> {
         let run = if self.has_lanes == Some(true) { self.writer.run } else { 0 };
-        let (is_outward, mapping) = (names.side == Side::Local, &names.mapping);
+        let is_outward = names.side == Side::Local;
+        let mapping = &names.mapping;
         let topics = (&*mapping.source.topic, &*mapping.destination.topic);
         Copier {
             bridge,

@@ -104,7 +104,8 @@ fn a_topic_migrates_from_apache_exactly_once_and_leaves_nothing_there() {
 #[test]
 fn oversized_batches_shrink_and_an_oversized_message_is_dead_lettered() {
     let mut h = Harness::new();
-    let (edge, center) = (h.site(|_| {}), h.site(|config| config.max_message_size = 8_000));
+    let edge = h.site(|_| {});
+    let center = h.site(|config| config.max_message_size = 8_000);
     h.apache.entry(center.broker).or_default().max_batch_bytes = Some(8_000);
     for (range, size) in [(0..100, 500), (100..101, 8_001), (101..200, 500)] {
         h.produce_sized(edge.broker, ("T", 0), range, size);

@@ -25,7 +25,9 @@ fn produce_lite(h: &mut Harness, broker: usize, name: &str, range: Range<usize>)
 #[test]
 fn messages_that_an_edge_resends_late_to_a_restored_center_do_not_repeat_at_another_edge() {
     let mut h = Harness::new();
-    let (one, two, mut center) = (h.site(|_| {}), h.site(|_| {}), h.site(|config| config.name = "c".into()));
+    let one = h.site(|_| {});
+    let two = h.site(|_| {});
+    let mut center = h.site(|config| config.name = "c".into());
     let configs = [("one", one), ("two", two)].map(|(name, site)| config(name, (site, center), "T", "T"));
     h.produce(one.broker, 0..5);
     h.start(configs[0].clone());
@@ -66,7 +68,8 @@ fn a_lane_leaves_a_read_only_broker_and_can_return_to_it() {
 #[test]
 fn an_edge_waits_for_a_missing_broker_until_it_is_retired() {
     let mut h = Harness::new();
-    let (edge, center) = (h.site(|_| {}), h.site(|config| config.name = "old".into()));
+    let edge = h.site(|_| {});
+    let center = h.site(|config| config.name = "old".into());
     h.produce(edge.broker, 0..3);
     h.start(config("shop", (edge, center), "T", "T"));
     h.run(3_000);
@@ -114,7 +117,8 @@ fn a_moved_center_repeats_nothing_whatever_its_names_and_queues() {
         h.start(config("shop", (edge, old), "T", "P"));
         h.run(3_000);
         // The old center stores these messages, but the edge never learns that.
-        (h.link.cut_after, h.link.is_down) = (Some((DOWN, 0)), true);
+        h.link.cut_after = Some((DOWN, 0));
+        h.link.is_down = true;
         h.produce(edge.broker, 3..5);
         h.run(100);
         h.kill(0);

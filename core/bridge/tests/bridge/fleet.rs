@@ -50,13 +50,15 @@ impl Harness {
 
     /// Restarts a broker that has no messages as a master.
     fn restart_as_master(&mut self, id: usize) {
-        let (old, mut saved) = (self.world.as_broker(id), SavedTables::default());
+        let old = self.world.as_broker(id);
+        let mut saved = SavedTables::default();
         for table in [Table::Topics, Table::Edges] {
             saved.read(table, old.store_mut().table(table).expect("a saved table")).expect("a valid table");
         }
         let config = BrokerConfig { role: Role::AsyncMaster, id: 0, ..old.config().clone() };
         self.world.kill(id);
-        let (store, recovered) = (MemoryStore::new(1 << 30), RecoveredStore::empty(1 << 30, false));
+        let store = MemoryStore::new(1 << 30);
+        let recovered = RecoveredStore::empty(1 << 30, false);
         let broker = Broker::new(config, store, recovered, saved, 1, self.world.now);
         self.world.nodes[id] = Some(Node::Broker(Box::new(broker)));
     }
@@ -65,7 +67,8 @@ impl Harness {
 #[test]
 fn lag_is_not_0_while_a_large_inbound_message_is_on_its_way() {
     let mut h = Harness::new();
-    let (edge, center) = (h.site(|_| {}), h.site(|_| {}));
+    let edge = h.site(|_| {});
+    let center = h.site(|_| {});
     h.set_topic(center.broker, "T", 1, 6);
     h.start(config("shop", (edge, center), "U", "T"));
     h.run(10_000);
@@ -84,7 +87,8 @@ fn lag_is_not_0_while_a_large_inbound_message_is_on_its_way() {
 #[test]
 fn health_follows_a_backlog_a_refusal_a_silent_link_and_a_kill() {
     let mut h = Harness::new();
-    let (edge, center) = (h.site(|_| {}), h.site(|config| config.edge_behind_ms = 20_000));
+    let edge = h.site(|_| {});
+    let center = h.site(|config| config.edge_behind_ms = 20_000);
     h.start(config("shop", (edge, center), "T", ""));
     assert_eq!(h.health_after(3_000, center.broker), [Healthy]);
     h.cut();
@@ -114,8 +118,13 @@ fn health_follows_a_backlog_a_refusal_a_silent_link_and_a_kill() {
 fn a_restart_or_promotion_keeps_the_reports_and_raises_no_false_alarm() {
     for is_promotion in [false, true] {
         let mut h = Harness::new();
-        let (edge, center) = (h.site(|_| {}), h.site(|config| config.name = "m".into()));
-        let slave = h.world.broker(&[center.namesrv], |it| (it.name, it.role, it.id) = ("m".into(), Role::Slave, 1));
+        let edge = h.site(|_| {});
+        let center = h.site(|config| config.name = "m".into());
+        let slave = h.world.broker(&[center.namesrv], |it| {
+            it.name = "m".into();
+            it.role = Role::Slave;
+            it.id = 1;
+        });
         for name in ["a", "b", "c"] {
             h.start(config(name, (edge, center), "T", ""));
         }
@@ -137,11 +146,14 @@ fn a_restart_or_promotion_keeps_the_reports_and_raises_no_false_alarm() {
 fn a_new_leader_has_the_reports_and_idle_edges_find_it() {
     for is_killed in [true, false] {
         let mut h = Harness::new();
-        let (edge, namesrv) = (h.site(|_| {}), h.world.namesrv());
+        let edge = h.site(|_| {});
+        let namesrv = h.world.namesrv();
         let mut members = Vec::from([0, 1, 2].map(|n| {
             h.world.broker(&[namesrv], |config| {
-                (config.name, config.raft.group) = ("g".into(), "g".into());
-                (config.raft.enabled, config.raft.id) = (true, n + 1);
+                config.name = "g".into();
+                config.raft.group = "g".into();
+                config.raft.enabled = true;
+                config.raft.id = n + 1;
                 config.raft.members = (1..4).map(|n| (n as u64, address(namesrv + n).to_string())).collect();
             })
         }));
@@ -253,12 +265,14 @@ fn an_owner_can_neither_replace_nor_crowd_out_the_edges_of_others() {
 fn reports_are_bounded_and_validated() {
     let mut broker = TestBroker::new(BrokerConfig::default());
     let expanding = format!(r#"{{"name":"a","version":"1","topics":[{}{{}}]}}"#, "{},".repeat(200));
-    let (bad_name, bad_version) = (r#"{"name":"a\"b","version":"1"}"#, r#"{"name":"a","version":"\u001b"}"#);
+    let bad_name = r#"{"name":"a\"b","version":"1"}"#;
+    let bad_version = r#"{"name":"a","version":"\u001b"}"#;
     for body in ["", "{", bad_name, bad_version, &expanding, &" ".repeat(MAX_REPORT_BYTES + 1)] {
         assert_eq!(report(&mut broker, 1, body.as_bytes()), Code::INVALID_PARAMETER, "{body}");
     }
     let mut topics = vec![BridgedTopic { lost: 1, ..BridgedTopic::default() }; 256];
-    (topics[255].state, topics[255].error) = (BridgeState::Paused, Some("é\u{1}".repeat(900)));
+    topics[255].state = BridgeState::Paused;
+    topics[255].error = Some("é\u{1}".repeat(900));
     let largest = report_of("a", topics);
     assert_eq!((largest.topics[0].state, largest.lost, largest.topic_count), (BridgeState::Paused, 256, 256));
     assert_eq!(report(&mut broker, 1, &largest.encode()), Code::SUCCESS);

@@ -137,7 +137,8 @@ impl Harness {
     /// Returns a harness with an edge and a center, which both have the topic `T` with one queue.
     pub fn with_sites() -> (Self, Site, Site) {
         let mut harness = Self::new();
-        let (edge, center) = (harness.site(|_| {}), harness.site(|_| {}));
+        let edge = harness.site(|_| {});
+        let center = harness.site(|_| {});
         (harness, edge, center)
     }
 
@@ -248,7 +249,8 @@ impl Harness {
 
     /// Returns all messages of a queue, or none if the queue does not exist.
     pub fn read(&mut self, broker: usize, topic: &str, queue_id: i32) -> Vec<Stored> {
-        let (mut messages, mut offset) = (Vec::new(), 0);
+        let mut messages = Vec::new();
+        let mut offset = 0;
         loop {
             let pull = testing::pull(topic, offset);
             let pull = PullMessage { group: READER_GROUP, queue_id, max: 256, sys_flag: 0, subscription: None, ..pull };
@@ -276,7 +278,8 @@ impl Harness {
 
     /// Returns the committed offset of the bridge `shop` in queue 0 of topic `T`.
     pub fn committed(&mut self, broker: usize) -> Option<i64> {
-        let (group, queue) = (&group_name("shop"), QueueRef { topic: "T", queue_id: 0 });
+        let group = &group_name("shop");
+        let queue = QueueRef { topic: "T", queue_id: 0 };
         match self.world.request(broker, Request::QueryOffset { group, queue, zero_if_none: false }) {
             Some(Reply::Offset(offset)) => Some(offset),
             _ => None,
@@ -351,7 +354,8 @@ impl Harness {
     }
 
     fn drain(&mut self, index: usize) -> bool {
-        let (now, mut is_active) = (self.now(), false);
+        let now = self.now();
+        let mut is_active = false;
         while let Some(bridge) = &mut self.bridges[index] {
             self.events.extend(
                 std::iter::from_fn(|| bridge.poll_event()).filter(|event| *event != BridgeEvent::StatusChanged),
@@ -370,7 +374,8 @@ impl Harness {
                     };
                     let server =
                         (0..self.world.nodes.len()).find(|node| address(*node).to_string() == to).expect("a node");
-                    let (session, (buffers, packets)) = (Session::new(id), Default::default());
+                    let session = Session::new(id);
+                    let (buffers, packets) = Default::default();
                     self.conns.insert(
                         id,
                         Conn {
@@ -394,7 +399,8 @@ impl Harness {
     }
 
     fn transmit(&mut self, id: ConnId, direction: usize, bytes: Vec<u8>) {
-        let (now, link) = (self.world.now.mono, &mut self.link);
+        let now = self.world.now.mono;
+        let link = &mut self.link;
         let Some(conn) = self.conns.get_mut(&id).filter(|_| !bytes.is_empty()) else { return };
         if conn.side == Side::Local {
             return conn.packets[direction].push_back((now, bytes));
@@ -443,7 +449,8 @@ impl Harness {
                     continue;
                 };
                 if let Some(code) = self.forged_codes.pop_front().flatten() {
-                    (response.code, response.remark) = (code, self.forged_remark.unwrap_or(response.remark));
+                    response.code = code;
+                    response.remark = self.forged_remark.unwrap_or(response.remark);
                 }
                 bridge.handle_response(now, id, request, &response);
             }

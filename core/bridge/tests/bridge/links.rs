@@ -14,7 +14,8 @@ use crate::resume::one_way;
 fn a_message_of_4_mib_crosses_a_link_of_50_kbit_per_second() {
     for is_outward in [true, false] {
         let (mut h, source, destination, config) = one_way(is_outward);
-        (h.link.bits_per_second, h.link.delay_ms) = (Some(50_000), 300);
+        h.link.bits_per_second = Some(50_000);
+        h.link.delay_ms = 300;
         for (range, size) in [(0..100, 1_000), (100..101, 4 << 20), (101..200, 1_000)] {
             h.produce_sized(source.broker, ("T", 0), range, size);
         }
@@ -48,7 +49,8 @@ fn a_large_backlog_does_not_delay_another_queue_on_a_slow_link() {
     for site in [source, destination] {
         h.set_topic(site.broker, "T", 2, 6);
     }
-    (h.link.bits_per_second, h.link.delay_ms) = (Some(1_000_000), 20);
+    h.link.bits_per_second = Some(1_000_000);
+    h.link.delay_ms = 20;
     h.produce_sized(source.broker, ("T", 0), 0..3_000, 1_024);
     h.start(config);
     h.run(8_000);
@@ -65,7 +67,8 @@ fn small_messages_pass_a_large_one_whose_repeated_attempts_are_reported() {
         for site in [source, destination] {
             h.set_topic(site.broker, "T", 2, 6);
         }
-        (h.link.bits_per_second, h.link.delay_ms) = (Some(256_000), 50);
+        h.link.bits_per_second = Some(256_000);
+        h.link.delay_ms = 50;
         h.produce_sized(source.broker, ("T", 0), 0..1, 2 << 20);
         h.start(config);
         for alarm in 0..3 {
@@ -128,7 +131,8 @@ fn an_offline_bridge_reports_lag_and_age_dials_rarely_and_ignores_the_clock() {
     h.start(config.clone());
     h.run(1_000);
     h.kill(0);
-    (h.link.is_down, h.link.dials) = (true, Vec::new());
+    h.link.is_down = true;
+    h.link.dials = Vec::new();
     h.start(config);
     h.store(edge.broker, message("T", b"2", ""));
     h.run(600_000);
@@ -223,7 +227,8 @@ fn the_remedy_for_a_denied_request_matches_its_cause() {
         ("User:shop has no permission to access Topic:T", "Sub on the topic"),
     ] {
         let (mut h, _, _, config) = one_way(false);
-        (h.forged_codes, h.forged_remark) = ([Some(Code::NO_PERMISSION); 100].into(), Some(remark));
+        h.forged_codes = [Some(Code::NO_PERMISSION); 100].into();
+        h.forged_remark = Some(remark);
         h.start(config);
         h.run(1_000);
         h.assert_error(0, BridgeState::Paused, remedy);

@@ -46,7 +46,8 @@ fn edges_with_one_name_receive_each_others_messages() {
 fn a_wiped_edge_gets_its_own_messages_back() {
     for is_restarted in [true, false] {
         let mut h = Harness::new();
-        let (mut edge, center) = (h.site(|config| config.name = "edge".into()), h.site(|_| {}));
+        let mut edge = h.site(|config| config.name = "edge".into());
+        let center = h.site(|_| {});
         let config = config("shop", (edge, center), "T", "T");
         h.start(config.clone());
         h.produce(edge.broker, 0..3);

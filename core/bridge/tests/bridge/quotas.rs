@@ -37,7 +37,8 @@ fn drain(is_outward: bool, limits_source: bool, limit: fn(&mut BrokerConfig), ma
         });
         h.run(1_000);
         let total = queues as usize * count;
-        let (bytes, mut elapsed_ms) = (total * (size + 300), 1_000);
+        let bytes = total * (size + 300);
+        let mut elapsed_ms = 1_000;
         let ideal_ms = (total * 1_000 / QUOTA.messages as usize).max(bytes * 1_000 / QUOTA.bytes as usize);
         while !h.bridge(0).is_caught_up() {
             let status = h.status(0);
@@ -114,14 +115,17 @@ fn a_source_that_stays_busy_pauses_the_mapping() {
 #[test]
 fn a_search_continues_when_its_own_reads_exhaust_the_quota() {
     let mut h = Harness::new();
-    let (edge, mut center) = (h.site(|_| {}), h.site(|config| config.name = "center".into()));
+    let edge = h.site(|_| {});
+    let mut center = h.site(|config| config.name = "center".into());
     h.produce_sized(center.broker, ("T", 0), 0..6, 300_000);
     h.start(config("shop", (edge, center), "", "T"));
     h.sync(1_000);
     // The center returns with a quota and three different messages, so the search reads several large ones.
     h.world.kill(center.broker);
-    center.broker =
-        h.world.broker(&[center.namesrv], |config| (config.name, config.client_quota) = ("center".into(), QUOTA));
+    center.broker = h.world.broker(&[center.namesrv], |config| {
+        config.name = "center".into();
+        config.client_quota = QUOTA;
+    });
     h.set_topic(center.broker, "T", 1, 6);
     h.link.is_down = true;
     h.cut();

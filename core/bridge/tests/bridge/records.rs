@@ -22,7 +22,8 @@ fn copies_keep_their_content_and_compression_and_are_not_delayed_again() {
     }
     h.start(config("shop", (edge, center), "T:all", ""));
     h.sync(1_000);
-    let (originals, copies) = (h.read(edge.broker, "T", 0), h.read(center.broker, "all", 0));
+    let originals = h.read(edge.broker, "T", 0);
+    let copies = h.read(center.broker, "all", 0);
     assert_eq!((originals.len(), copies.len()), (7, 7));
     for (original, copy) in originals.iter().zip(&copies) {
         assert_eq!((&copy.body, copy.flag, copy.sys_flag), (&original.body, original.flag, original.sys_flag));
@@ -74,7 +75,10 @@ fn a_message_with_full_properties_is_dead_lettered_intact() {
 #[test]
 fn a_message_that_is_too_large_for_the_local_broker_leaves_a_placeholder() {
     let mut h = Harness::new();
-    let edge = h.site(|config| (config.max_message_size, config.auto_create_topic) = (2_000, false));
+    let edge = h.site(|config| {
+        config.max_message_size = 2_000;
+        config.auto_create_topic = false;
+    });
     let center = h.site(|_| {});
     for (range, size) in [(0..20, 500), (20..21, 5_000), (21..40, 500)] {
         h.produce_sized(center.broker, ("T", 0), range, size);

@@ -11,8 +11,8 @@ use crate::harness::{DOWN, Harness, Site, UP, config, message, numbers};
 /// Starts a bridge for topic `T`. Returns the harness, the source, the destination and the bridge's configuration.
 pub fn one_way(is_outward: bool) -> (Harness, Site, Site, BridgeConfig) {
     let mut h = Harness::new();
-    let (source, destination) =
-        (h.site(|config| config.name = "from".into()), h.site(|config| config.name = "to".into()));
+    let source = h.site(|config| config.name = "from".into());
+    let destination = h.site(|config| config.name = "to".into());
     let config = if is_outward {
         config("shop", (source, destination), "T", "")
     } else {

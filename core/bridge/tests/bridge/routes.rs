@@ -13,7 +13,8 @@ use crate::harness::{Harness, Site, config, message, numbers};
 #[test]
 fn topics_that_do_not_exist_yet_are_copied_once_they_do() {
     let mut h = Harness::new();
-    let (edge, center) = (h.site(|_| {}), h.site(|config| config.auto_create_topic = false));
+    let edge = h.site(|_| {});
+    let center = h.site(|config| config.auto_create_topic = false);
     h.start(config("shop", (edge, center), "orders", ""));
     h.start(config("prices", (edge, center), "", "prices"));
     h.run(1_000);
@@ -80,7 +81,8 @@ fn a_destination_that_takes_only_lite_topics_pauses_a_plain_mapping() {
 #[test]
 fn a_lane_starts_although_the_local_broker_cannot_save_its_choice() {
     let mut h = Harness::new();
-    let (edge, center) = (h.site(|config| config.max_durable_lanes = 0), h.site(|_| {}));
+    let edge = h.site(|config| config.max_durable_lanes = 0);
+    let center = h.site(|_| {});
     h.produce(edge.broker, 0..3);
     h.start(config("shop", (edge, center), "T", ""));
     h.sync(1_000);
@@ -129,7 +131,8 @@ fn a_lane_waits_for_its_broker_even_after_a_restart_of_the_bridge() {
 #[test]
 fn a_lane_without_a_saved_choice_finds_its_broker() {
     let mut h = Harness::new();
-    let (mut edge, center) = (h.site(|config| config.name = "edge".into()), h.site(|_| {}));
+    let mut edge = h.site(|config| config.name = "edge".into());
+    let center = h.site(|_| {});
     h.produce(edge.broker, 0..5);
     h.start(config("shop", (edge, center), "T", ""));
     h.sync(1_000);
@@ -186,11 +189,14 @@ fn a_read_only_broker_gets_no_new_lane_and_pauses_an_existing_one() {
 #[test]
 fn lanes_follow_a_raft_failover_in_both_directions() {
     let mut h = Harness::new();
-    let (edge, namesrv) = (h.site(|_| {}), h.world.namesrv());
+    let edge = h.site(|_| {});
+    let namesrv = h.world.namesrv();
     let members = [0, 1, 2].map(|n| {
         h.world.broker(&[namesrv], |config| {
-            (config.name, config.raft.group) = ("g".into(), "g".into());
-            (config.raft.enabled, config.raft.id) = (true, n + 1);
+            config.name = "g".into();
+            config.raft.group = "g".into();
+            config.raft.enabled = true;
+            config.raft.id = n + 1;
             config.raft.members = (1..4).map(|n| (n as u64, address(namesrv + n).to_string())).collect();
         })
     });
@@ -273,7 +279,8 @@ fn a_deleted_and_recreated_source_topic_is_copied_from_its_start() {
 #[test]
 fn a_backlog_leaves_under_a_quota_without_a_new_send() {
     let mut h = Harness::new();
-    let (edge, center) = (h.site(|_| {}), h.site(|config| config.topic_quota.messages = 200));
+    let edge = h.site(|_| {});
+    let center = h.site(|config| config.topic_quota.messages = 200);
     h.produce(edge.broker, 0..3_000);
     h.start(config("shop", (edge, center), "T", ""));
     h.sync(25_000);

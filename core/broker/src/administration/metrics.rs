@@ -204,7 +204,8 @@ fn version(ordinal: i32) -> String {
     let Ok(since_v4 @ 0..400) = u32::try_from(ordinal.saturating_sub(212)) else {
         return if ordinal < 212 { "v3".into() } else { "higher_version".into() };
     };
-    let (number, snapshot) = (since_v4 / 2, if since_v4 % 2 == 0 { "_snapshot" } else { "" });
+    let number = since_v4 / 2;
+    let snapshot = if since_v4 % 2 == 0 { "_snapshot" } else { "" };
     format!("v{}_{}_{}{snapshot}", 4 + number / 100, number / 10 % 10, number % 10)
 }
 
@@ -399,7 +400,8 @@ impl<S: Store> Broker<S> {
             if name.starts_with(DLQ) || name.starts_with(RETRY) {
                 continue;
             }
-            let (topic_label, is_system) = (label("topic", name), self.is_system_topic(name));
+            let topic_label = label("topic", name);
+            let is_system = self.is_system_topic(name);
             let (kinds, events) = self.statistics.topic_totals(topic.key);
             for (kind, put) in MessageKind::LABELS.iter().zip(kinds).filter(|(_, put)| put.count() > 0) {
                 let labels = format!("{topic_label},message_type=\"{kind}\",is_system=\"{is_system}\"");
@@ -479,10 +481,14 @@ impl<S: Store> Broker<S> {
             self.collect_activity_metrics(&group, metrics);
             for topic in self.topics_of_group(&group) {
                 let Some((key, queues)) = self.read_queues(&topic) else { continue };
-                let (mut in_flight, mut ready, mut oldest, mut queueing) = (0, 0, Some(0), Some(0));
+                let mut in_flight = 0;
+                let mut ready = 0;
+                let mut oldest = Some(0);
+                let mut queueing = Some(0);
                 let lite = self.lite_progress(&group, &topic);
                 if let Some(lite) = lite {
-                    (in_flight, ready) = (lite.in_flight as i64, lite.lag.saturating_sub(lite.in_flight) as i64);
+                    in_flight = lite.in_flight as i64;
+                    ready = lite.lag.saturating_sub(lite.in_flight) as i64;
                     oldest = lite.oldest.map(|at| (now.wall - at).max(0) as u64).or((lite.lag == 0).then_some(0));
                     queueing = if ready > 0 { oldest } else { Some(0) };
                 }

@@ -88,7 +88,8 @@ impl<S: Store> Broker<S> {
 
     /// Dials NameServers, sends the registrations that are due, and closes connections whose registration timed out.
     pub(crate) fn poll_register(&mut self) {
-        let (now, version) = (self.now.mono, self.tables.topics.version());
+        let now = self.now.mono;
+        let version = self.tables.topics.version();
         // A retired or excluded broker disconnects, which removes it from the routes.
         let is_excluded = self.exclusion().is_some() || self.is_out_of_service();
         for at in 0..self.links.namesrvs.len() {
@@ -112,7 +113,9 @@ impl<S: Store> Broker<S> {
                     if !full && namesrv.registered_version == Some(version.counter) {
                         continue;
                     }
-                    let (conn, address, since) = (*conn, address.clone(), namesrv.registered_version.filter(|_| !full));
+                    let conn = *conn;
+                    let address = address.clone();
+                    let since = namesrv.registered_version.filter(|_| !full);
                     if full {
                         namesrv.register_at = now.plus_ms(PERIOD_MS);
                     }
@@ -180,8 +183,10 @@ impl<S: Store> Broker<S> {
     pub(crate) fn unregister(&mut self) {
         for at in 0..self.links.namesrvs.len() {
             let LinkState::Up(NamesrvConn { conn, address }) = &self.links.namesrvs[at].state else { continue };
-            let (conn, address) = (*conn, address.clone());
-            let (cluster, name) = (self.config.cluster.clone(), self.config.name.clone());
+            let conn = *conn;
+            let address = address.clone();
+            let cluster = self.config.cluster.clone();
+            let name = self.config.name.clone();
             let id = self.config.id;
             let request = Request::UnregisterBroker { cluster: &cluster, name: &name, address: &address, id };
             let request_id = self.send_request(conn, &request);
@@ -212,7 +217,8 @@ impl<S: Store> Broker<S> {
     pub(crate) fn wait_for_tables(&mut self, now: Now, call: Call, tables: &[Table], is_upsert: bool) {
         self.sync_table_versions();
         let saves = self.writer.save_now(if self.is_raft_node() { &[] } else { tables });
-        let (version, deadline) = (self.tables.topics.version().counter, now.mono.plus_ms(MAX_WAIT_MS));
+        let version = self.tables.topics.version().counter;
+        let deadline = now.mono.plus_ms(MAX_WAIT_MS);
         self.links.waiters.push_back(TopicWaiter { call, saves, topics_version: version, deadline, is_upsert });
         self.finish_topic_waiters(now);
         self.poll_register();

@@ -22,10 +22,13 @@ impl<S: Store> Broker<S> {
         if !self.is_semi_sync_master() {
             return;
         }
-        let (end, visible, is_awaited) =
-            (self.log.end(), self.log.visible(), self.log.is_awaited(Watermark::Replicated));
-        let (confirmed, state) = (self.replication.slaves.replicated_offset(1), &mut self.replication.semi_sync);
-        let (was_in_sync, wait_ms) = (state.is_in_sync, self.config.slave_timeout / 2);
+        let end = self.log.end();
+        let visible = self.log.visible();
+        let is_awaited = self.log.is_awaited(Watermark::Replicated);
+        let confirmed = self.replication.slaves.replicated_offset(1);
+        let state = &mut self.replication.semi_sync;
+        let was_in_sync = state.is_in_sync;
+        let wait_ms = self.config.slave_timeout / 2;
         let reached = state.target.take_if(|(position, _)| confirmed >= Some(*position) || was_in_sync && !is_awaited);
         if !was_in_sync {
             // Under load, a slave never has the whole log. It is in sync if it reaches a recent end well within the timeout.

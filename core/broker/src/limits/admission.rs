@@ -120,7 +120,8 @@ impl<S: Store> Broker<S> {
         len: usize,
         shortage: ExhaustedResource<'_>,
     ) -> Result<(), PutError> {
-        let (needed, is_at_cap) = (self.log.start_for_append(len), matches!(shortage, ExhaustedResource::Cap));
+        let needed = self.log.start_for_append(len);
+        let is_at_cap = matches!(shortage, ExhaustedResource::Cap);
         if self.config.retention.can_force() && bridge_send(send).is_none_or(|it| self.may_bridge_pass(it, needed)) {
             // The backlog of another topic does not stop a bridge before it stops producers.
             if !is_at_cap {
@@ -155,7 +156,8 @@ impl<S: Store> Broker<S> {
     pub(crate) fn pending_bytes(&self, topic: &str) -> u64 {
         let queues = self.log.queues();
         let Some(key) = queues.topic_key(topic) else { return 0 };
-        let (mut stored, mut pending) = (0, 0);
+        let mut stored = 0;
+        let mut pending = 0;
         for id in 0..queues.queue_count(key) {
             let range = queues.range(key, id);
             stored += range.end - range.start;

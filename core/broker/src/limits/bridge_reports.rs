@@ -33,7 +33,9 @@ impl Report {
             if self.is_running(now) {
                 topic.age_ms = topic.age_ms.map(|age| age.saturating_add(now.ms_since(self.received_at)));
             } else {
-                (topic.state, topic.lag, topic.age_ms) = (BridgeState::Stopped, None, None);
+                topic.state = BridgeState::Stopped;
+                topic.lag = None;
+                topic.age_ms = None;
             }
         }
         status

@@ -94,8 +94,10 @@ impl<S: Store> Broker<S> {
         let (settings, settings_changed) = RuntimeSettings::restore(&mut saved, &mut config);
         config.segment_size = Some(recovered.segment);
         recovered.light.set_seed(seed);
-        (recovered.dedup.seed, recovered.dedup.evicted) = (seed, 0);
-        let (queues, log_start) = (&mut recovered.queues, recovered.first);
+        recovered.dedup.seed = seed;
+        recovered.dedup.evicted = 0;
+        let queues = &mut recovered.queues;
+        let log_start = recovered.first;
         #[cfg(feature = "raft")]
         restore_empty_queues(queues, &mut recovered.light, saved.replica.as_ref(), now);
         let recent_topics = RecentTopics::restore(&mut saved.topics, saved.recent_topics);

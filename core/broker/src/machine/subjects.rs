@@ -44,7 +44,8 @@ impl<S: Store> Broker<S> {
             self.finish(call, Err(refusal));
             return Admission::Accepted;
         }
-        let (name, quota) = (&subject.name, self.config.subject_quota);
+        let name = &subject.name;
+        let quota = self.config.subject_quota;
         let (max, setting) = self.config.size_limit(true);
         let expanded = match &request {
             Request::Send(send) | Request::SendReply(send) => {
@@ -66,7 +67,9 @@ impl<S: Store> Broker<S> {
         {
             self.clients.subjects.pop_groups.entry(Arc::clone(name)).or_default().insert(group.into());
         }
-        let (before, topics, groups) = (self.statistics.stored(), self.tables.topics.len(), self.tables.groups.len());
+        let before = self.statistics.stored();
+        let topics = self.tables.topics.len();
+        let groups = self.tables.groups.len();
         let admission = if let Request::Send(send) = &request {
             // A transaction is ended by its position.
             self.clients.subjects.hides_position = !is_half(send) && is_lite(send);
@@ -82,14 +85,16 @@ impl<S: Store> Broker<S> {
         }
         if admission == Admission::Accepted {
             let stored = self.statistics.stored().since(before);
-            let (count, bytes) = (stored.count.max((expanded > 0).into()), stored.bytes.max(expanded as u64));
+            let count = stored.count.max((expanded > 0).into());
+            let bytes = stored.bytes.max(expanded as u64);
             self.clients.subjects.sends.charge(now.mono, Arc::clone(name), quota, count, bytes);
         }
         admission
     }
 
     pub(crate) fn send_as(&mut self, now: Now, call: Call, send: Request<'_>, subject: &Subject) -> Admission {
-        let (subjects, end) = (&mut self.clients.subjects, self.log.end());
+        let subjects = &mut self.clients.subjects;
+        let end = self.log.end();
         let created = subjects.created.get(&subject.name).map_or(0, |created| created.light_queues);
         let share = self.config.light_queue_limit().div_ceil(100) * self.config.subject_lite_percent;
         subjects.creatable = (share > 0).then(|| share.saturating_sub(created));
@@ -117,7 +122,8 @@ impl<S: Store> Broker<S> {
         if subjects.revoked.contains(&conn) {
             return Err(revoked());
         }
-        let (created, percent) = (subjects.created.get(&subject.name), self.config.subject_lite_percent);
+        let created = subjects.created.get(&subject.name);
+        let percent = self.config.subject_lite_percent;
         let is_below = |count: usize, max: usize| percent == 0 || count < max.div_ceil(100) * percent;
         // One heartbeat can create many groups.
         let consumers = if let Request::Heartbeat(heartbeat) = request { &heartbeat.consumers[..] } else { &[] };

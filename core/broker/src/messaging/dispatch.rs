@@ -16,7 +16,8 @@ impl<S: Store> Broker<S> {
     /// has reached the required durability or has timed out.
     pub(crate) fn dispatch_and_ack(&mut self, now: Now) {
         self.drive_semi_sync(now.mono);
-        let (mut pulls, mut pops) = (Vec::new(), Vec::new());
+        let mut pulls = Vec::new();
+        let mut pops = Vec::new();
         while let Some(Dispatched { topic, queue_id, tags, at, stored, light }) = self.log.next_dispatched() {
             let is_replicated = self.is_slave() || at < self.history.own_from;
             self.history.record_message(topic, now.wall, is_replicated.then_some(stored));

@@ -67,12 +67,14 @@ impl NamesrvLink {
     pub fn disconnect(&mut self, now: Instant) {
         self.state = LinkState::Down(now.plus_ms(self.backoff_ms));
         self.backoff_ms = (self.backoff_ms * 2).min(REDIAL_MS.1);
-        (self.pending, self.registered_version) = (None, None);
+        self.pending = None;
+        self.registered_version = None;
     }
 
     /// Records a successful registration and resets the backoff.
     pub fn on_registered(&mut self, version: i64) {
-        (self.registered_version, self.backoff_ms) = (Some(version), REDIAL_MS.0);
+        self.registered_version = Some(version);
+        self.backoff_ms = REDIAL_MS.0;
         self.has_registered = true;
     }
 

@@ -172,7 +172,9 @@ impl<'a> TableMessage<'a> {
             1 => Self::NeedSnapshot(r.u64()?),
             2 => Self::Forward { id: r.u64()?, frame: r.0 },
             3 => {
-                let (id, end, code) = (r.u64()?, LogPos(r.u64()?), r.u64()? as i32);
+                let id = r.u64()?;
+                let end = LogPos(r.u64()?);
+                let code = r.u64()? as i32;
                 Self::Forwarded { id, end, code, remark: core::str::from_utf8(r.0).ok()? }
             }
             _ => return Some(RaftPayload::Unknown),
@@ -322,9 +324,13 @@ impl<'a> RaftEnvelope<'a> {
                 RaftPayload::Raft { message: Box::new(Message { from, ..message }), ends, at, log: r.0 }
             }
             1 => {
-                let (is_new, has_log, is_leader) = (r.byte()? == 1, r.byte()? == 1, r.byte()? == 1);
-                let (term, last_entry) = (r.u64()?, (r.u64()?, r.u64()?));
-                let (group_id, count) = (r.u64()?, r.count()?);
+                let is_new = r.byte()? == 1;
+                let has_log = r.byte()? == 1;
+                let is_leader = r.byte()? == 1;
+                let term = r.u64()?;
+                let last_entry = (r.u64()?, r.u64()?);
+                let group_id = r.u64()?;
+                let count = r.count()?;
                 let member = |r: &mut FrameReader<'a>| {
                     Some(RaftMember { id: r.u64()?, is_learner: r.byte()? == 1, address: r.text()?.into() })
                 };
@@ -432,13 +438,16 @@ impl<'a> FrameReader<'a> {
     fn origin(&mut self) -> Option<Origin<'a>> {
         let len = u16::from_be_bytes([self.byte()?, self.byte()?]);
         let mut r = FrameReader(self.bytes(len.into())?);
-        let (id, group_id, segment_size) = (r.u64()?, r.u64()?, r.u64()?);
+        let id = r.u64()?;
+        let group_id = r.u64()?;
+        let segment_size = r.u64()?;
         Some(Origin { id, group_id, segment_size, group: r.text()?, broker_name: r.text()?, address: r.text()? })
     }
 
     fn message(&mut self) -> Option<(Message, Vec<LogPos>, LogPos)> {
         let msg_type = *TYPES.get(usize::from(self.byte()?))?;
-        let (reject, len) = (self.byte()? == 1, self.byte()?.into());
+        let reject = self.byte()? == 1;
+        let len = self.byte()?.into();
         let context = self.bytes(len)?.into();
         let mut message = Message { msg_type, reject, context, ..Message::default() };
         let m = &mut message;
@@ -455,7 +464,8 @@ impl<'a> FrameReader<'a> {
         }
         let at = LogPos(self.u64()?);
         let snapshot = &mut m.snapshot.metadata;
-        (snapshot.index, snapshot.term) = (self.u64()?, self.u64()?);
+        snapshot.index = self.u64()?;
+        snapshot.term = self.u64()?;
         let mut members = || {
             let count = self.count()?;
             (0..count).map(|_| self.u64()).collect::<Option<Vec<u64>>>()
@@ -465,9 +475,12 @@ impl<'a> FrameReader<'a> {
         let ends: Vec<LogPos> = (0..count).map(|_| self.u64().map(LogPos)).collect::<Option<_>>()?;
         let entries = if msg_type == MessageType::MsgAppend { ends.len() } else { 0 };
         for number in 1..=entries as u64 {
-            let (term, is_conf_change, len) = (self.u64()?, self.byte()? == 1, self.u64()? as usize);
+            let term = self.u64()?;
+            let is_conf_change = self.byte()? == 1;
+            let len = self.u64()? as usize;
             let entry_type = if is_conf_change { EntryType::EntryConfChangeV2 } else { EntryType::EntryNormal };
-            let (index, data) = (m.index.checked_add(number)?, self.bytes(len)?.into());
+            let index = m.index.checked_add(number)?;
+            let data = self.bytes(len)?.into();
             m.entries.push(Entry { entry_type, term, index, data, context: Vec::new() });
         }
         Some((message, ends, at))
@@ -496,7 +509,8 @@ mod tests {
         append.entries = vec![entry(41, b""), entry(42, b"who")];
         let mut snapshot =
             Message { msg_type: MessageType::MsgSnapshot, from: 1, to: 3, term: 8, ..Message::default() };
-        (snapshot.snapshot.metadata.index, snapshot.snapshot.metadata.term) = (30, 6);
+        snapshot.snapshot.metadata.index = 30;
+        snapshot.snapshot.metadata.term = 6;
         snapshot.snapshot.metadata.conf_state = (vec![1, 2, 3], vec![4]).into();
         let vote = Message {
             msg_type: MessageType::MsgRequestVote,

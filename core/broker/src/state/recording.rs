@@ -32,7 +32,9 @@ impl<S: Store> Broker<S> {
     pub(crate) fn count_failure(&mut self, group: &str, topic: &str, failure: &Failure) {
         let parent = LiteTopic::from_queue(topic).map(|lite| lite.parent);
         let topic = self.log.queues().topic_key(parent.or(retried_topic(topic, group)).unwrap_or(topic));
-        let (cause, consumer, text) = (failure.cause.name().into(), failure.consumer.clone(), failure.error.clone());
+        let cause = failure.cause.name().into();
+        let consumer = failure.consumer.clone();
+        let text = failure.error.clone();
         self.statistics.outcomes.record(
             group,
             topic,

@@ -25,7 +25,8 @@ impl RuntimeSettings {
 
     /// Applies the saved values to the startup configuration. Also returns whether the table must be saved again.
     pub fn restore(saved: &mut SavedTables, config: &mut BrokerConfig) -> (Self, bool) {
-        let (mut table, startup) = (core::mem::take(&mut saved.settings), Box::new(config.clone()));
+        let mut table = core::mem::take(&mut saved.settings);
+        let startup = Box::new(config.clone());
         let mut is_changed = false;
         #[cfg(feature = "raft")]
         if let Some(meta) = &saved.replica {

@@ -69,7 +69,8 @@ impl AuthWorld {
     /// Advances time by `ms` and returns the connection of each transaction check that the broker sent.
     fn collect_checks(&mut self, ms: u64) -> Vec<ConnId> {
         self.0.frames.clear();
-        let (mut requests, end) = (vec![], self.0.now.mono.plus_ms(ms));
+        let mut requests = vec![];
+        let end = self.0.now.mono.plus_ms(ms);
         while self.0.now.mono < end {
             self.0.tick(1000);
             requests.extend(
@@ -104,8 +105,11 @@ fn checking_and_ending_transactions_needs_pub_permission_sec_4() {
         assert!(requests.len() >= 3 && requests.contains(&ALICE), "{requests:?}");
         assert_eq!(requests.contains(&BOB), !authorization, "{requests:?}");
 
-        let (offset, position, outcome) = (queue_offset as i64, position.0 as i64, TRANSACTION_COMMIT);
-        let (group, transaction) = ("P", Some("K"));
+        let offset = queue_offset as i64;
+        let position = position.0 as i64;
+        let outcome = TRANSACTION_COMMIT;
+        let group = "P";
+        let transaction = Some("K");
         let end = || {
             Request::Producer(ProducerRequest::EndTransaction {
                 group,
@@ -135,7 +139,8 @@ fn resuming_transaction_checks_needs_update_permission() {
     let half = encode([("TRAN_MSG", "true"), ("PGROUP", "P"), ("UNIQ_KEY", "K")]);
     world.request(ALICE, Request::Send(message("T", &half, b"x")));
     world.collect_checks(100_000);
-    let (log, mut entries) = (&world.0.broker.log, vec![]);
+    let log = &world.0.broker.log;
+    let mut entries = vec![];
     let discard_topic = log.queues().topic_key("TRANS_CHECK_MAX_TIME_TOPIC").expect("the half message was discarded");
     log.queues().read(discard_topic, 0, 0, 1, &mut entries).expect("entry is cached");
     let id = skylark_core::record::offset_id(&world.0.broker.config.host, entries[0].at);
@@ -213,7 +218,8 @@ fn direct_consume_needs_sub_permission() {
 fn disabled_or_deleted_user_is_disconnected_sec_5() {
     let disable = Auth::UpdateUser { name: "alice", user: Body(br#"{"userStatus":"disable"}"#) };
     let delete = |name| Auth::DeleteUser { name };
-    let (late, own) = (ConnId(9), ConnId(1));
+    let late = ConnId(9);
+    let own = ConnId(1);
     for (name, change, expected) in [
         ("alice", disable, &[ALICE, ALICE_AGAIN, late][..]),
         ("bob", delete("bob"), &[BOB, late]),
@@ -228,7 +234,8 @@ fn disabled_or_deleted_user_is_disconnected_sec_5() {
         world.0.broker.handle_authenticated(late, &Principal::User(name.into()));
         // Some requests are exempt from authentication.
         world.0.broker.handle_authenticated(ConnId(10), &Principal::Anonymous);
-        let (mut closed, mut responded) = (vec![], false);
+        let mut closed = vec![];
+        let mut responded = false;
         while let Some(output) = world.0.broker.poll_output() {
             match output {
                 Output::Close { conn } => {

@@ -234,7 +234,8 @@ fn deleted_topic_stays_deleted_and_offsets_are_not_reused() {
                 skylark_store::consume_queue::CqUnit { at: LogPos(n * 200), size: 200, tags: 0 },
             );
         }
-        (recovered.first, recovered.end) = (LogPos(first), LogPos(1 << 16));
+        recovered.first = LogPos(first);
+        recovered.end = LogPos(1 << 16);
         recovered
     };
     let next = world.reopen_broker(rebuilt(0));

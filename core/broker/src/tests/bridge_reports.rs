@@ -14,15 +14,18 @@ const GROUP: &str = "SKYLARK_BRIDGE_shop";
 
 fn status(name: &str, state: BridgeState) -> Vec<u8> {
     let error = (!state.is_up()).then(|| "no \"route\"".into());
-    let (source, destination) = ("T".into(), "all".into());
-    let (lag, age_ms) = (Some(3), Some(500));
+    let source = "T".into();
+    let destination = "all".into();
+    let lag = Some(3);
+    let age_ms = Some(500);
     let topic = BridgedTopic { source, destination, state, lag, age_ms, error, copied: 9, ..BridgedTopic::default() };
     BridgeStatus { name: name.into(), remote: "tcp://center:9876".into(), topics: [topic].into() }.encode()
 }
 
 impl World {
     fn report(&mut self, name: &str, state: BridgeState) -> Option<Reply<ChunkSlice>> {
-        let (group, status) = (format!("SKYLARK_BRIDGE_{name}"), status(name, state));
+        let group = format!("SKYLARK_BRIDGE_{name}");
+        let status = status(name, state);
         self.request(Request::Bridge(BridgeRequest::Report { group: &group, status: Body(&status) }))
     }
 

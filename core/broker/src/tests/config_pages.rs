@@ -6,7 +6,8 @@ use skylark_core::wire::body::{GroupConfig, GroupTable, TopicConfigTable};
 impl World {
     /// Reads pages until at most one entry is left, as Apache's client does. Returns the body of each page.
     fn read_pages(&mut self, groups: bool, max: i32) -> Vec<Vec<u8>> {
-        let (mut pages, mut from) = (Vec::new(), 0);
+        let mut pages = Vec::new();
+        let mut from = 0;
         loop {
             let reply = self.request(Request::ConfigPage { groups, from, max: Some(max) });
             let Some(Reply::Generic(page)) = reply else { panic!("expected a page, got {reply:?}") };
@@ -34,7 +35,8 @@ fn pages_of_any_size_contain_every_entry_once() {
     let mut world = World::plain();
     world.send_ok("T", "a", b"m");
     world.broker.tables.groups.set_forbidden(world.now.wall, "G", "T", true).expect("below the limit");
-    let (topics, groups) = (world.broker.tables.topics.table().topics, world.broker.tables.groups.table());
+    let topics = world.broker.tables.topics.table().topics;
+    let groups = world.broker.tables.groups.table();
     for max in -1..=topics.len().max(groups.groups.len()) as i32 + 1 {
         let listed: Vec<_> = world.read_pages(false, max).iter().flat_map(|page| topics_in(page)).collect();
         assert_eq!(listed, topics, "{max}");

@@ -31,7 +31,8 @@ fn batch_of(ids: &[&str]) -> Vec<u8> {
 fn every_kind_of_send_gets_its_first_response_after_a_crash() {
     let body = batch_of(&["A", "B", "C"]);
     for kind in ["", "DELAY\u{1}9", "TIMER_DELAY_SEC\u{1}900", "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}P", "batch"] {
-        let (mut node, text) = (RestartableBroker::new(), format!("{ID}{kind}"));
+        let mut node = RestartableBroker::new();
+        let text = format!("{ID}{kind}");
         let send = SendMessage { batch: kind == "batch", ..repeated(&text, &body) };
         let first = node.request(Request::Send(SendMessage { attempt: Some(Attempt::First), queue_id: 2, ..send }));
         assert!(matches!(first, Some(Reply::Sent(_))), "{first:?}");
@@ -44,7 +45,8 @@ fn every_kind_of_send_gets_its_first_response_after_a_crash() {
 #[test]
 fn key_belongs_to_one_sender_topic_and_window() {
     let mut world = World::plain();
-    let (text, retry) = ("__DEDUP_KEY\u{1}order-7\u{2}", format!("{ID}__DEDUP_KEY\u{1}order-7"));
+    let text = "__DEDUP_KEY\u{1}order-7\u{2}";
+    let retry = format!("{ID}__DEDUP_KEY\u{1}order-7");
     let send = repeated(text, b"x");
     for (conn, user) in [(1, "alice"), (2, "alice"), (3, "bob")] {
         world.broker.clients.principals.insert(ConnId(conn), Principal::User(user.into()));
@@ -98,7 +100,8 @@ fn topic_attribute_covers_a_message_id_with_the_same_content() {
 
 #[test]
 fn topic_attribute_covers_a_retry_that_spans_an_upgrade() {
-    let (mut world, send) = (World::plain(), |body| SendMessage { flag: 0, ..message("T", ID, body) });
+    let mut world = World::plain();
+    let send = |body| SendMessage { flag: 0, ..message("T", ID, body) };
     assert!(stores(&mut world, 1, send(b"x")));
     // Release a8bb29c stores this fingerprint for the send, and recovery adds it to the window.
     world.broker.log.dedup.add(0xEAE1_883E_887D_BF52_u64 as i64, skylark_core::ids::LogPos(0), world.broker.now.wall);
@@ -127,7 +130,9 @@ fn torn_batch_and_rolled_back_message_are_stored_again() {
     let position = world.broker.log.end().0 as i64;
     let half = repeated("UNIQ_KEY\u{1}H\u{2}TRAN_MSG\u{1}true\u{2}PGROUP\u{1}P", b"x");
     assert!(stores(&mut world, 1, half));
-    let (outcome, from_check, transaction) = (skylark_core::record::sys_flag::TRANSACTION_ROLLBACK, false, None);
+    let outcome = skylark_core::record::sys_flag::TRANSACTION_ROLLBACK;
+    let from_check = false;
+    let transaction = None;
     let end = ProducerRequest::EndTransaction { group: "P", offset: 0, position, outcome, from_check, transaction };
     world.request(Request::Producer(end));
     assert!(stores(&mut world, 1, half));
@@ -135,7 +140,8 @@ fn torn_batch_and_rolled_back_message_are_stored_again() {
 
 #[test]
 fn recalled_message_is_stored_again() {
-    let (mut world, send) = (World::plain(), repeated("__DEDUP_KEY\u{1}k\u{2}TIMER_DELAY_SEC\u{1}900", b"x"));
+    let mut world = World::plain();
+    let send = repeated("__DEDUP_KEY\u{1}k\u{2}TIMER_DELAY_SEC\u{1}900", b"x");
     let Some(Reply::Sent(sent)) = world.request(Request::Send(send)) else { panic!("expected a send response") };
     world.request(Request::Producer(ProducerRequest::Recall { group: None, topic: "T", handle: &sent.recall_handle }));
     assert_eq!([stores(&mut world, 1, send), stores(&mut world, 1, send)], [true, false]);
@@ -150,7 +156,8 @@ fn pipelined_send_is_stored_only_after_its_predecessor() {
     assert!(stores(&mut world, 2, second) && !stores(&mut world, 2, second));
     // A duplicate of an older message proves nothing about the sends before it.
     for (id, is_new) in [("C", true), ("D", false)] {
-        let (keyed, next) = (format!("UNIQ_KEY\u{1}{id}\u{2}__DEDUP_KEY\u{1}k"), format!("UNIQ_KEY\u{1}after-{id}"));
+        let keyed = format!("UNIQ_KEY\u{1}{id}\u{2}__DEDUP_KEY\u{1}k");
+        let next = format!("UNIQ_KEY\u{1}after-{id}");
         assert_eq!(stores(&mut world, 1, SendMessage { after: Some(""), ..repeated(&keyed, b"3") }), is_new);
         let reply = world.request(Request::Send(SendMessage { after: Some(id), ..repeated(&next, b"4") }));
         assert_eq!(matches!(reply, Some(Reply::Sent(_))), is_new);

@@ -124,7 +124,8 @@ impl Model {
 
     fn check_reads(&mut self) {
         let query = |topic, key, unique| {
-            let (start, end) = (Unix(0), Unix(i64::MAX));
+            let start = Unix(0);
+            let end = Unix(i64::MAX);
             Request::QueryMessage(QueryMessage { topic, key, max: 64, start, end, unique, by_tag: false })
         };
         let sent = self.sent.clone();

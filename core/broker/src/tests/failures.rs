@@ -158,7 +158,8 @@ fn reads_succeed_after_loading_from_storage() {
 
 #[test]
 fn a_delivery_that_waits_for_storage_keeps_an_idle_host_running() {
-    let (store, mut now) = (ColdStore(MemoryStore::new(1 << 30), false), testing::START);
+    let store = ColdStore(MemoryStore::new(1 << 30), false);
+    let mut now = testing::START;
     let recovered = RecoveredStore::empty(1 << 20, false);
     let mut broker = Broker::new(BrokerConfig::default(), store, recovered, SavedTables::default(), 7, now);
     let delay = properties::encode([("DELAY", "1")]);
@@ -230,7 +231,8 @@ fn corrupt_message_is_skipped_reported_once_and_checkpointed() {
     let mut broker = Broker::new(BrokerConfig::default(), store, recovered, SavedTables::default(), 7, now);
     let call = Call::new(ConnId(1), 1);
     let mut step = |broker: &mut Broker<CorruptStore>, request: Option<Request<'_>>, wait: u64| {
-        let (mut reply, mut events) = (None, Vec::new());
+        let mut reply = None;
+        let mut events = Vec::new();
         now.mono = now.mono.plus_ms(wait);
         match request {
             Some(request) => assert_eq!(broker.handle_request(now, call, request), Admission::Accepted),
@@ -329,7 +331,8 @@ fn try_send(broker: &mut Broker<LimitedStore>, body: &[u8]) -> Admission {
 
 /// Drains the outputs, completes preallocations and writes, and returns the first reply.
 fn drain_outputs(broker: &mut Broker<LimitedStore>) -> Option<Reply<Vec<u8>>> {
-    let (mut reply, now) = (None, broker.now);
+    let mut reply = None;
+    let now = broker.now;
     while let Some(output) = broker.poll_output() {
         match output {
             Output::Reply { reply: output_reply, .. } => reply = reply.or(Some(output_reply)),

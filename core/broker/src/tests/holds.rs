@@ -124,7 +124,8 @@ fn the_cap_deletes_the_oldest_segments_before_a_send_would_exceed_it() {
 
 /// Sends one message each `interval_ms`, and returns how many sends had to wait and the smallest size of the log.
 fn send_steadily(world: &mut World, count: usize, interval_ms: u64) -> (usize, u64) {
-    let (mut waits, mut smallest) = (0, u64::MAX);
+    let mut waits = 0;
+    let mut smallest = u64::MAX;
     for _ in 0..count {
         waits += usize::from(!world.broker.log.fits_cap(BODY.len() + 1024));
         world.send_large("T", 1);
@@ -166,7 +167,8 @@ fn evictable_messages_and_history_yield_only_to_a_send_that_does_not_fit() {
             world.request(Request::UpdateOffset { group: "G", queue: queue("T"), offset: 0, last_read: None });
         }
         for _ in 0..300 {
-            let (fits, min) = (world.broker.log.fits_cap(BODY.len() + 1024), world.min_max("T").0);
+            let fits = world.broker.log.fits_cap(BODY.len() + 1024);
+            let min = world.min_max("T").0;
             send_steadily(&mut world, 1, 50);
             assert!(!fits || world.min_max("T").0 == min, "{when_log_full:?} {attributes:?}: lost offset {min} early");
         }
@@ -309,7 +311,8 @@ fn dead_letters_and_markers_pass_the_cap_up_to_twice_its_size() {
     let mut world = World::new(capped(&["T"], WhenLogFull::Refuse));
     world.fill("T");
     world.commit("T", 0);
-    let (topic, lane) = ("T", "choice");
+    let topic = "T";
+    let lane = "choice";
     let mark = |end| Request::Lane(Lane::Mark { topic, lane, end, position: "broker-b" });
     let open = Request::Lane(Lane::Open { topic, lane, writer: "w", durable: true });
     let Ok(Reply::Body(state)) = world.offer(&open) else { panic!("expected the lane's state") };
@@ -474,8 +477,8 @@ fn a_replica_exceeds_the_cap_for_a_hold_and_drops_only_when_its_disk_is_full() {
     let mut slave = World::with_store(config, MemoryStore::new(20 * MIB + MIB / 2));
     let mut copy_segments = |count| {
         for _ in 0..count {
-            let (at, end) =
-                (slave.broker.log.end(), LogPos(slave.broker.log.end().0 + MIB).min(master.broker.log.end()));
+            let at = slave.broker.log.end();
+            let end = LogPos(slave.broker.log.end().0 + MIB).min(master.broker.log.end());
             let mut bytes = Vec::new();
             while at.plus(bytes.len() as u64) < end {
                 let from = at.plus(bytes.len() as u64);
@@ -507,7 +510,8 @@ fn a_new_store_gets_segments_that_suit_the_cap() {
 
     let recovered = RecoveredStore::empty(sizes[3], false);
     let mut world = World::with_recovered(with_cap(9 * MIB), MemoryStore::new(1 << 30), recovered);
-    let (text, body) = (properties::encode([("long", &*"p".repeat(32_000))]), vec![1; 4 << 20]);
+    let text = properties::encode([("long", &*"p".repeat(32_000))]);
+    let body = vec![1; 4 << 20];
     for _ in 0..4 {
         world.offer(&Request::Send(message("T", &text, &body))).expect("the largest message fits");
     }

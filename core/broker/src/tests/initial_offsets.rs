@@ -14,7 +14,8 @@ impl World {
     /// end of the log, so the broker treats it as old data.
     fn with_large_log(on_disk: bool) -> Self {
         let mut recovered = RecoveredStore::empty(1 << 20, on_disk);
-        (recovered.first, recovered.end) = (LogPos(5 * GIB), LogPos(5 * GIB));
+        recovered.first = LogPos(5 * GIB);
+        recovered.end = LogPos(5 * GIB);
         Self::with_recovered(BrokerConfig::default(), MemoryStore::new(1 << 40), recovered)
     }
 
@@ -66,7 +67,8 @@ impl World {
             let at = LogPos(first + n * 200);
             recovered.queues.push(key, 0, n, CqUnit { at, size: 200, tags: 0 });
         }
-        (recovered.first, recovered.end) = (LogPos(first), LogPos(first + messages * 200));
+        recovered.first = LogPos(first);
+        recovered.end = LogPos(first + messages * 200);
         let mut store = MemoryStore::new(1 << 40);
         for table in Table::BROKER_TABLES {
             if let Some(bytes) = self.broker.log.store().table(*table) {
@@ -298,7 +300,8 @@ fn first_pop_at_the_end_waits_until_its_start_is_saved() {
     world.hold = |request| matches!(request, StoreRequest::WriteTable { table: Table::ConsumerOffsets, .. });
     let mut request = pop::POP.request();
     if let Request::Pop(Pop::Receive { init_mode, exact_end, .. }) = &mut request {
-        (*init_mode, *exact_end) = (Some(1), Some(true));
+        *init_mode = Some(1);
+        *exact_end = Some(true);
     }
     assert_eq!(world.request(request), None);
     world.hold = |_| false;
@@ -308,7 +311,8 @@ fn first_pop_at_the_end_waits_until_its_start_is_saved() {
 
 #[test]
 fn new_group_does_not_rewrite_a_large_table() {
-    let (before, after) = (start_groups(1000).1, start_groups(1500).1);
+    let before = start_groups(1000).1;
+    let after = start_groups(1500).1;
     let table = start_groups(500).0.broker.encode_table(Table::ConsumerOffsets).0.len();
     assert!((after - before) / 500 < table / 4, "{} bytes for each group, and {table} for 500", (after - before) / 500);
 }

@@ -32,7 +32,8 @@ impl World {
 
     /// Starts a broker with only this one's tables and parts, like a replica that has never had the segments.
     fn with_parts_only(&self, edit: impl Fn(&mut Vec<u8>)) -> Self {
-        let (start, mut store) = (self.broker.log.start(), MemoryStore::new(1 << 30));
+        let start = self.broker.log.start();
+        let mut store = MemoryStore::new(1 << 30);
         let mut recovered = RecoveredStore::empty_from(start, 1 << 20, false);
         store.execute(StoreRequest::DeleteSegments { new_start: start, queues: Vec::new() });
         for (id, mut bytes) in self.broker.log.store().parts.clone() {
@@ -430,7 +431,8 @@ fn a_key_query_skips_the_parts_that_the_backend_rules_out() {
     world.flood();
     let mut world = world.with_parts_only(|_| ());
     let first = world.broker.log.kept().parts().next().expect("a part").id;
-    let (mut before, mut excluded) = (world.broker.log.start(), 0);
+    let mut before = world.broker.log.start();
+    let mut excluded = 0;
     let found = loop {
         let load: KeptLoad =
             match world.broker.log.kept().find_key(("T", "order-1"), &(Unix(0)..=Unix(i64::MAX)), &mut before) {

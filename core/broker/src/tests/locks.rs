@@ -13,7 +13,8 @@ fn world_with_topic() -> World {
 
 /// Starts a broker with the tables that `world` has saved, as after a crash.
 fn restart(world: &World, config: BrokerConfig) -> World {
-    let (mut saved, mut store) = (SavedTables::default(), MemoryStore::new(1 << 30));
+    let mut saved = SavedTables::default();
+    let mut store = MemoryStore::new(1 << 30);
     for &table in Table::BROKER_TABLES.iter().filter(|table| !table.embeds_checksum()) {
         if let Some(bytes) = world.broker.log.store().table(table) {
             saved.read(table, bytes).expect("a saved table decodes");

@@ -38,9 +38,11 @@ impl World {
 
     /// Sends a large message as the bridge `name`, with the disk `used` percent full. Returns the text of a refusal.
     fn offer_bridged(&mut self, name: &str, topic: &str, used: u64) -> Result<(), String> {
-        let (group, body) = (format!("SKYLARK_BRIDGE_{name}"), vec![0; 50_000]);
+        let group = format!("SKYLARK_BRIDGE_{name}");
+        let body = vec![0; 50_000];
         let text = properties::encode([(properties::BRIDGE_AT, "1"), (properties::BRIDGE_VIA, name)]);
-        let (call, send) = (self.call(), Request::Send(SendMessage { group: &group, ..message(topic, &text, &body) }));
+        let call = self.call();
+        let send = Request::Send(SendMessage { group: &group, ..message(topic, &text, &body) });
         for _ in 0..10 {
             _ = self.broker.handle_request(self.now, call, send.clone());
             self.drain();
@@ -68,7 +70,8 @@ impl World {
     /// Starts a broker with this one's saved tables, and with a log that begins at `first`.
     fn restarted_at(&self, first: LogPos) -> Self {
         let recovered = RecoveredStore { first, end: first, ..RecoveredStore::empty(1 << 20, false) };
-        let (config, store) = (self.broker.config.clone(), MemoryStore::new(1 << 30));
+        let config = self.broker.config.clone();
+        let store = MemoryStore::new(1 << 30);
         Self::undrained(Broker::new(config, store, recovered, self.saved_tables(), 7, self.now))
     }
 }
@@ -129,7 +132,8 @@ fn a_carried_half_message_can_be_committed() {
     world.send_large("other", 90);
     let half = world.broker.deferred.transactions.half_topic().expect("the half topic");
     let position = world.broker.log.queues().unit(half, 0, 1).expect("cached").expect("the copy").at.0 as i64;
-    let (group, outcome) = ("P", TRANSACTION_COMMIT);
+    let group = "P";
+    let outcome = TRANSACTION_COMMIT;
     let end =
         ProducerRequest::EndTransaction { group, offset: 1, position, outcome, from_check: false, transaction: None };
     assert_eq!(world.request(Request::Producer(end)), Some(Reply::Done));
@@ -273,7 +277,8 @@ fn only_a_producer_with_forced_cleanup_displaces_uncommitted_messages_of_its_top
 
 #[test]
 fn a_bridge_waits_for_a_reader_at_the_cap_and_on_a_nearly_full_disk() {
-    let (body, text) = (vec![0; 50_000], properties::encode([(properties::BRIDGE_AT, "1")]));
+    let body = vec![0; 50_000];
+    let text = properties::encode([(properties::BRIDGE_AT, "1")]);
     let bridged = Request::Send(SendMessage { group: "SKYLARK_BRIDGE_shop", ..message("T", &text, &body) });
     for (is_capped, used) in [(true, 10), (false, 81)] {
         let mut world = if is_capped { capped() } else { World::with_topic(BrokerConfig::default(), &[]) };
@@ -324,7 +329,8 @@ fn a_bridge_pauses_for_its_reported_topics_and_their_retries() {
         world.send_large(unread, 80);
         let topic = BridgedTopic { direction, source: "S".into(), destination: "T".into(), ..BridgedTopic::default() };
         let status = BridgeStatus { name: "shop".into(), remote: String::new(), topics: [topic].into() };
-        let (local, remote) = (status.encode(), EdgeReport::new(status).encode());
+        let local = status.encode();
+        let remote = EdgeReport::new(status).encode();
         let report = match direction {
             Direction::In => BridgeRequest::Report { group: "SKYLARK_BRIDGE_shop", status: Body(&local) },
             Direction::Out => BridgeRequest::ReportEdge { report: Body(&remote) },

@@ -24,7 +24,8 @@ impl World {
 fn overlong_group_name_is_refused_without_affecting_other_groups() {
     let mut world = World::plain();
     world.send_ok("T", "a", b"1");
-    let (long, longer) = ("g".repeat(248), "g".repeat(249));
+    let long = "g".repeat(248);
+    let longer = "g".repeat(249);
     for _ in 0..2 {
         let mut heartbeat = consumer_heartbeat("c", &longer, vec![subscription("T", "*")]);
         for group in ["G", &long] {

@@ -129,7 +129,8 @@ fn many_topics_are_collected_in_steps_without_duplicates() {
     for n in 0..1500 {
         world.send_ok(&format!("T{n:04}"), "", b"x");
     }
-    let (mut metrics, mut steps) = (Metrics::default(), 0);
+    let mut metrics = Metrics::default();
+    let mut steps = 0;
     while world.broker.collect(world.now, &mut metrics) {
         steps += 1;
     }

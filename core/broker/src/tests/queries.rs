@@ -77,7 +77,8 @@ fn tag_query_finds_the_newest_messages_of_all_queues() {
     // The tags "Aa" and "BB" have the same hash.
     for n in 0..200_u8 {
         for (topic, tag) in [("T", "Aa"), ("T", "BB"), ("T", "other"), ("Other", "Aa")] {
-            let (text, body) = (properties::encode([("TAGS", tag), ("KEYS", "k")]), [n, tag.as_bytes()[0]]);
+            let text = properties::encode([("TAGS", tag), ("KEYS", "k")]);
+            let body = [n, tag.as_bytes()[0]];
             world.request(Request::Send(SendMessage { queue_id: i32::from(n % 3), ..message(topic, &text, &body) }));
         }
         world.advance(1);

@@ -74,7 +74,10 @@ fn no_request_returns_a_message_past_its_reserve_time() {
     for request in [pop(false, 1000), pop(true, 1000), peek, Request::QueryMessage(query)] {
         assert_eq!(received(with_old_messages().request(request)), "c");
     }
-    let (group, origin_id, origin_topic, max_reconsume_times) = ("G", "", "T", None);
+    let group = "G";
+    let origin_id = "";
+    let origin_topic = "T";
+    let max_reconsume_times = None;
     let back = Request::SendBack {
         position: 0,
         group,

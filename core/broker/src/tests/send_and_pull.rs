@@ -58,7 +58,8 @@ fn suspended_pull_returns_early_after_filtered_messages() {
         let mut world = World::plain();
         world.send_ok("T", "a", b"1");
         let flags = pull_flag::SUBSCRIPTION | pull_flag::SUSPEND;
-        let (expression_type, subscription) = (Some(kind), Some(expression));
+        let expression_type = Some(kind);
+        let subscription = Some(expression);
         let held = PullMessage { sys_flag: flags, expression_type, subscription, ..pull("T", 1) };
         assert_eq!(world.request(Request::Pull(held)), None);
         world.advance(1000);

@@ -56,7 +56,8 @@ fn sent_back_message_is_redelivered_then_dead_lettered() {
     let mut world = World::plain();
     world.set_group(&GroupConfig { retry_max: 2, ..GroupConfig::new("G") });
     let first = world.store_one(b"1");
-    let (mut at, mut origin) = (first, None);
+    let mut at = first;
+    let mut origin = None;
     for (retries, delay) in [(1, 10_000), (2, 30_000)] {
         assert_eq!(world.request(send_back(at)), Some(Reply::Done));
         world.advance(delay - 1);

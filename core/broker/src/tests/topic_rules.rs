@@ -175,7 +175,8 @@ fn max_message_size_applies_from_first_frame() {
     assert_eq!(world.expect_refusal(Request::Send(message("T", "", &large))).code, Code::MESSAGE_ILLEGAL);
     let properties = Body(b"maxMessageSize=12582912");
     assert_eq!(world.request(Request::Admin(Admin::UpdateConfig { properties })), Some(Reply::Done));
-    let (mut frame, mut session) = (Vec::new(), Session::new(ConnId(9)));
+    let mut frame = Vec::new();
+    let mut session = Session::new(ConnId(9));
     encode::request(&Request::Send(message("T", "", &large)), skylark_core::ids::RequestId(1), false, &mut frame);
     let len = frame.len();
     assert_eq!(session.split(&mut frame), Ok(len));

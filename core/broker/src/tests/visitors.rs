@@ -29,7 +29,8 @@ fn thirty_thousand_visitors_leave_no_groups_offsets_or_metrics() {
     world.send_lite("ann", "a");
     world.read("T", 0);
     let visit = |world: &mut World, n: u64| {
-        let (own_group, own_queue) = (format!("visitor{n}"), format!("%LMQ%$T${n}"));
+        let own_group = format!("visitor{n}");
+        let own_queue = format!("%LMQ%$T${n}");
         let committing = PullMessage { sys_flag: pull_flag::SUBSCRIPTION | pull_flag::COMMIT, ..read(ANN, 0) };
         let pull = match n % 3 {
             0 => committing,
@@ -60,7 +61,9 @@ fn thirty_thousand_visitors_leave_no_groups_offsets_or_metrics() {
 fn closing_a_connection_visits_only_its_own_pops() {
     let mut world = World::with_topic(BrokerConfig::default(), &[]);
     for conn in 1..=100 {
-        let (group, queue, poll_ms) = ("G", queue("T"), 10_000);
+        let group = "G";
+        let queue = queue("T");
+        let poll_ms = 10_000;
         let notification = Pop::Notification {
             group,
             queue,
@@ -85,7 +88,10 @@ fn the_reader_group_has_no_members_settings_or_offsets() {
     let position = world.send_lite("ann", "a");
     let before = world.footprint();
     world.request(Request::Heartbeat(consumer_heartbeat("c", READER_GROUP, Vec::new())));
-    let (group, origin_id, origin_topic, max_reconsume_times) = (READER_GROUP, "", "T", None);
+    let group = READER_GROUP;
+    let origin_id = "";
+    let origin_topic = "T";
+    let max_reconsume_times = None;
     for request in [
         Request::ConsumerList { group },
         Request::UpdateOffset { group, queue: queue("T"), offset: 1, last_read: None },

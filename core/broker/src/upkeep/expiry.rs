@@ -22,7 +22,8 @@ const QUEUES_PER_STEP: usize = 64;
 impl<S: Store> Broker<S> {
     /// Starts the rounds that are due and not already in progress.
     pub(crate) fn start_sweep(&mut self, now: Now) {
-        let (expiry, topics) = (&mut self.expiry, &self.tables.topics);
+        let expiry = &mut self.expiry;
+        let topics = &self.tables.topics;
         expiry.searches.retain(|(topic, _), _| topics.cutoff(*topic, now.wall).is_some());
         if topics.has_reserve_times() {
             expiry.queue_cursor.get_or_insert((TopicKey(0), 0));
@@ -50,14 +51,16 @@ impl<S: Store> Broker<S> {
         for _ in 0..QUEUES_PER_STEP {
             let next = self.tables.topics.with_reserve_time(topic).next()?;
             if next != topic {
-                (topic, id) = (next, 0);
+                topic = next;
+                id = 0;
             }
             if id < self.log.queues().queue_count(topic) {
                 self.refresh_bounds(topic, id);
                 id += 1;
             } else {
                 self.tables.offsets.touch_topic(self.log.queues().topic_name(topic));
-                (topic, id) = (TopicKey(topic.0 + 1), 0);
+                topic = TopicKey(topic.0 + 1);
+                id = 0;
             }
         }
         Some((topic, id))

@@ -91,7 +91,8 @@ impl<S: Store> Broker<S> {
     /// - the minimum time until the next save, in ms.
     pub(crate) fn encode_table(&self, table: Table) -> (Vec<u8>, LogPos, u64) {
         let tables = self.replication.committed_tables().unwrap_or(&self.tables);
-        let (version, interval) = (self.writer.version(table), self.config.offset_interval);
+        let version = self.writer.version(table);
+        let interval = self.config.offset_interval;
         let immediate = |content| (content, LogPos(0), 0);
         // The log of a Raft node already makes each change durable, so no request waits for these files.
         let config = |content| (content, LogPos(0), if self.is_raft_node() { interval } else { 0 });

@@ -32,7 +32,8 @@ impl Connections {
             if conn.token_version == version || conn.is_authenticating {
                 continue;
             }
-            (conn.token_version, conn.is_authenticating) = (version, true);
+            conn.token_version = version;
+            conn.is_authenticating = true;
             self.next_request = self.next_request % i32::MAX + 1;
             let request_id = RequestId(self.next_request);
             let frame = sign::request(&Request::Authenticate { token }, request_id, false, None);
@@ -40,7 +41,8 @@ impl Connections {
             conn.progress.on_request(frame.len(), &mut timeout);
             self.outputs.push_back(Output::SendFrame { conn: *id, frame });
             timers.set_sooner(timeout.deadline, Timer::Requests);
-            let (address, purpose) = (conn.address.clone(), Purpose::Authenticate(*id, version));
+            let address = conn.address.clone();
+            let purpose = Purpose::Authenticate(*id, version);
             let pending = InFlightRequest { address, conn: Some(*id), timeout, oneway: false, purpose };
             self.requests.insert(request_id, Box::new(pending));
         }

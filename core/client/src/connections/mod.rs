@@ -134,7 +134,8 @@ impl Connections {
     pub(super) fn new(config: &ClientConfig) -> Self {
         let credentials = config.credentials.clone();
         let binary = config.binary_headers && credentials.is_none();
-        let (connect_timeout, request_timeout) = (config.connect_timeout, config.request_timeout);
+        let connect_timeout = config.connect_timeout;
+        let request_timeout = config.request_timeout;
         let namesrvs = config.namesrvs.clone();
         Self { connect_timeout, request_timeout, namesrvs, credentials, binary, ..Self::default() }
     }
@@ -292,7 +293,9 @@ impl Connections {
     /// [`Self::flush_waiting`].
     pub(super) fn set_up(&mut self, address: &str, conn: ConnId) {
         if let Some(link) = self.by_address.get_mut(address) {
-            (link.state, link.failures, link.backoff_until) = (State::Up(conn), 0, Instant(0));
+            link.state = State::Up(conn);
+            link.failures = 0;
+            link.backoff_until = Instant(0);
         }
     }
 
@@ -391,7 +394,8 @@ impl Connections {
     /// Clears the dial backoff of every address.
     pub(super) fn reset_backoff(&mut self) {
         for link in self.by_address.values_mut() {
-            (link.failures, link.backoff_until) = (0, Instant(0));
+            link.failures = 0;
+            link.backoff_until = Instant(0);
         }
     }
 

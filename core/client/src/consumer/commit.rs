@@ -61,7 +61,9 @@ impl Client {
             return self.pull_next(now, assign);
         };
         let request = commit_request(now, &group.name, assigned, offset);
-        let (timers, timeout, purpose) = (&mut self.timers, self.config.request_timeout, Purpose::CommitStart(assign));
+        let timers = &mut self.timers;
+        let timeout = self.config.request_timeout;
+        let purpose = Purpose::CommitStart(assign);
         let request_id = self.connections.send_request(
             now.mono,
             timers,
@@ -72,12 +74,14 @@ impl Client {
             Urgency::Background,
             purpose,
         );
-        (assigned.committed, assigned.in_flight) = (Some(offset), Some(request_id));
+        assigned.committed = Some(offset);
+        assigned.in_flight = Some(request_id);
     }
 
     pub(crate) fn on_start_committed(&mut self, now: Now, assign: AssignId, is_committed: bool) {
         if let Some(assigned) = self.consumers.assigned.get_mut(&assign) {
-            (assigned.in_flight, assigned.committed) = (None, assigned.committed.filter(|_| is_committed));
+            assigned.in_flight = None;
+            assigned.committed = assigned.committed.filter(|_| is_committed);
         }
         self.pull_next(now, assign);
     }

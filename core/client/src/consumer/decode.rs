@@ -65,7 +65,9 @@ impl Batch {
         let mut part = Record { sys_flag: 0, ..*record };
         for entry in batch::entries(record.body) {
             let entry = entry.inspect_err(|_| self.envelopes.truncate(initial_len))?;
-            (part.body, part.properties, part.flag) = (entry.body, entry.properties, entry.flag);
+            part.body = entry.body;
+            part.properties = entry.properties;
+            part.flag = entry.flag;
             self.add(&part, max_body);
             part.queue_offset = part.queue_offset.wrapping_add(1);
         }
@@ -74,7 +76,8 @@ impl Batch {
 
     /// Adds one message with the fields of a record, and decompresses its body.
     pub(crate) fn add(&mut self, record: &Record<'_>, max_body: usize) {
-        let (body_start, properties_start) = (self.bodies.len(), self.properties.len());
+        let body_start = self.bodies.len();
+        let properties_start = self.properties.len();
         let decompressed = (record.sys_flag & sys_flag::COMPRESSED != 0).then(|| decompress(record, max_body));
         self.bodies.extend_from_slice(if let Some(Ok(body)) = &decompressed { body } else { record.body });
         self.properties.push_str(record.properties);

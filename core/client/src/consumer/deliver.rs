@@ -45,7 +45,8 @@ impl Client {
                 && self.routes.master(&at.queue.broker) == self.connections.address_of(conn)
         };
         let Some((assign, at)) = self.consumers.assigned.iter().find(|(_, at)| is_match(at)) else { return };
-        let (assign, queue) = (*assign, at.queue.clone());
+        let assign = *assign;
+        let queue = at.queue.clone();
         for consumer in self.receivers(at.group, &queue) {
             self.events.push_back(Event::LeaseLost { consumer, queue: queue.clone(), offset, is_skipped: true });
         }
@@ -209,7 +210,8 @@ impl Client {
         for unacked in window.iter_mut().take(limit).filter(|unacked| unacked.state == DeliveryState::Queued) {
             if let Some(consumer) = group.consumer_for(sub, &unacked.message) {
                 unacked.state = DeliveryState::Delivered;
-                let (queue, batch) = (assigned.queue.clone(), Vec::from([unacked.message.clone()]));
+                let queue = assigned.queue.clone();
+                let batch = Vec::from([unacked.message.clone()]);
                 self.events.push_back(Event::Messages { consumer, queue, batch });
             }
         }

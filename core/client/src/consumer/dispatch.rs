@@ -38,7 +38,8 @@ impl Pace {
         let duration = now.0.saturating_sub(job.received_at.0).min(PREFETCH_MS * 1000);
         self.duration = (7 * self.duration + duration) / 8;
         if job.isolation == Isolation::None && duration < PREFETCH_MS * 500 {
-            (self.streak, self.last_at) = (MAX_PREFETCH.min(self.current_streak(now) + 1), now);
+            self.streak = MAX_PREFETCH.min(self.current_streak(now) + 1);
+            self.last_at = now;
         }
     }
 
@@ -55,13 +56,15 @@ impl Client {
     /// Delivers the waiting messages of the consumer that pops from `assign`, and pops more.
     pub(crate) fn pop(&mut self, now: Now, assign: AssignId) {
         let Some(assigned) = self.consumers.assigned.get(&assign).filter(|at| at.queue.id == ANY_QUEUE) else { return };
-        let (group, topic) = (assigned.group, Arc::clone(&assigned.queue.topic));
+        let group = assigned.group;
+        let topic = Arc::clone(&assigned.queue.topic);
         let Some(sub) = self.consumers.sub(group, &topic) else { return };
         let Some(consumer) = sub.consumer.filter(|_| sub.lite.is_none()) else {
             return self.send_pop(now, assign, usize::MAX);
         };
-        let (is_worker, is_paused, prefetch) =
-            (sub.is_worker(), sub.paused, sub.pace.prefetch(now.mono, sub.handling.concurrency));
+        let is_worker = sub.is_worker();
+        let is_paused = sub.paused;
+        let prefetch = sub.pace.prefetch(now.mono, sub.handling.concurrency);
         let slots = if is_worker { sub.handling.concurrency } else { usize::MAX / 2 };
         let mut brokers: Vec<AssignId> = sub.assigned.values().copied().collect();
         // The broker that was asked last comes last.
@@ -131,7 +134,8 @@ impl Client {
                 && let Some(mut job) =
                     assigned.waiting.pop_front_if(|job| batch.last().is_none_or(|last| last.shares_batch(&job.message)))
             {
-                (job.is_delivered, job.received_at) = (true, now.mono);
+                job.is_delivered = true;
+                job.received_at = now.mono;
                 batch.push(job.message.clone());
                 assigned.popped.push(job);
             }

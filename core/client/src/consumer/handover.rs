@@ -37,7 +37,8 @@ impl Client {
         let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return true };
         if assigned.revoked_at.is_none() && (!assigned.skips_commits || is_switched) {
             assigned.revoked_at = Some(now.mono);
-            let (group, queue) = (assigned.group, assigned.queue.clone());
+            let group = assigned.group;
+            let queue = assigned.queue.clone();
             let unpolled = self.drop_events(group, &queue);
             self.requeue(assign, &unpolled);
             if self.consumers.assigned.get(&assign).is_some_and(ProcessQueue::has_delivered) {
@@ -61,7 +62,8 @@ impl Client {
     pub(super) fn advance_revoke(&mut self, now: Now, assign: AssignId) {
         let Some(assigned) = self.consumers.assigned.get(&assign) else { return };
         if assigned.revoked_at.is_some() && self.can_release(now, assigned) {
-            let (group, queue) = (assigned.group, assigned.queue.clone());
+            let group = assigned.group;
+            let queue = assigned.queue.clone();
             self.remove_queue(now, group, &queue);
             self.report_assignment(group, &queue.topic, true);
             // A change between pulling and popping waits for this release.
@@ -207,7 +209,8 @@ impl Client {
         let waited = now.mono.ms_since(*assigned.waiting_since.get_or_insert(now.mono));
         let delay = (waited / 4).clamp(CLAIM_RETRY_MS.0, CLAIM_RETRY_MS.1);
         self.timers.set(now.mono.plus_ms(delay), Timer::Queue(assign));
-        let (group, topic) = (assigned.group, assigned.queue.topic.clone());
+        let group = assigned.group;
+        let topic = assigned.queue.topic.clone();
         self.report_assignment(group, &topic, false);
     }
 
@@ -216,7 +219,8 @@ impl Client {
         let address = self.routes.master_or_any(&queue.broker).filter(|address| self.connections.is_up(address));
         let Some(address) = address.map(ToString::to_string) else { return };
         let request = Request::ClaimQueue { group, queue: QueueRef { topic: &queue.topic, queue_id: queue.id }, claim };
-        let (timeout, urgency) = (self.config.request_timeout, Urgency::Background);
+        let timeout = self.config.request_timeout;
+        let urgency = Urgency::Background;
         let timers = &mut self.timers;
         self.connections.send_request(now.mono, timers, &address, &request, true, timeout, urgency, Purpose::Notify);
     }

@@ -121,7 +121,8 @@ impl Client {
             } else {
                 assigned.is_failing = true;
             }
-            let (group, topic) = (assigned.group, assigned.queue.topic.clone());
+            let group = assigned.group;
+            let topic = assigned.queue.topic.clone();
             self.report_consumer_error(group, &topic, &ClientError::new(ErrorKind::Stalled, description));
         }
     }

@@ -64,7 +64,8 @@ impl Client {
         self.consumers.leaving.insert(consumer, 1);
         let Some(group) = self.consumers.groups.get_mut(&id) else { return };
         let mut removed: Vec<TopicSubscription> = group.subs.remove(&topic).into_iter().collect();
-        let (name, is_member) = (group.name.clone(), group.is_member());
+        let name = group.name.clone();
+        let is_member = group.is_member();
         let is_last_consumer = group.consumers().next().is_none();
         if is_last_consumer {
             removed.extend(core::mem::take(&mut group.subs).into_iter().map(|(_, value)| value));

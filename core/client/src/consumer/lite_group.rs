@@ -117,7 +117,8 @@ impl Client {
             return;
         }
         let added = set.names.iter().filter(|name| assigned.lite.confirmed.binary_search(name).is_err());
-        let (added, client): (Vec<String>, _) = (added.cloned().collect(), &self.config.client_id);
+        let added: Vec<String> = added.cloned().collect();
+        let client = &self.config.client_id;
         let change = |action, names| change(action, client, &group.name, &assigned.queue, names);
         let mut changes = Vec::new();
         if !added.is_empty() {
@@ -125,7 +126,8 @@ impl Client {
         }
         let wildcard = set.is_wildcard.then_some(true);
         changes.push(SubscriptionChange { wildcard, ..change(SubscriptionAction::Replace, set.names.clone()) });
-        (assigned.lite.in_flight, assigned.lite.due_at) = (Some(set.names.clone()), now.mono.plus_ms(SYNC_INTERVAL_MS));
+        assigned.lite.in_flight = Some(set.names.clone());
+        assigned.lite.due_at = now.mono.plus_ms(SYNC_INTERVAL_MS);
         assigned.claimed_on = Some(address.clone());
         let request = Request::Lite(Lite::Subscribe { changes: Body(&SubscriptionChanges { changes }.encode()) });
         let timeout = self.config.request_timeout;
@@ -135,7 +137,8 @@ impl Client {
     /// Handles the response to [`Self::sync_lite`], or its absence. The first success starts the queue.
     pub(crate) fn on_lite_synced(&mut self, now: Now, assign: AssignId, response: Result<&Response<'_>, ClientError>) {
         let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return };
-        let (group, topic) = (assigned.group, assigned.queue.topic.clone());
+        let group = assigned.group;
+        let topic = assigned.queue.topic.clone();
         let sent = assigned.lite.in_flight.take().unwrap_or_default();
         let error = match response {
             Ok(response) if response.is_success() => None,
@@ -212,6 +215,8 @@ fn change(
     queue: &MessageQueue,
     lite_topics: Vec<String>,
 ) -> SubscriptionChange {
-    let (client, group, topic) = (client.to_string(), group.to_string(), queue.topic.to_string());
+    let client = client.to_string();
+    let group = group.to_string();
+    let topic = queue.topic.to_string();
     SubscriptionChange { action, client, group, lite_topics, start: None, topic, wildcard: None }
 }

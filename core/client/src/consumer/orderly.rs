@@ -42,7 +42,8 @@ impl Client {
 
     fn send_lock_request(&mut self, now: Now, group: &str, queue: &MessageQueue, purpose: Purpose) {
         let Some(address) = self.routes.master(&queue.broker).map(ToString::to_string) else { return };
-        let (topic, broker) = (queue.topic.to_string(), queue.broker.to_string());
+        let topic = queue.topic.to_string();
+        let broker = queue.broker.to_string();
         let queues = Vec::from([body::MessageQueue { topic, broker, queue_id: queue.id }]);
         let body = LockRequest { group: group.to_string(), client_id: self.config.client_id.clone(), queues }.encode();
         let queues = Body(&body);
@@ -59,14 +60,17 @@ impl Client {
 
     pub(crate) fn on_lock_response(&mut self, now: Now, assign: AssignId, response: &Response<'_>) {
         let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return };
-        let (group, queue, previous_lock) = (assigned.group, assigned.queue.clone(), assigned.lock);
+        let group = assigned.group;
+        let queue = assigned.queue.clone();
+        let previous_lock = assigned.lock;
         if !response.is_success() {
             let error = refused("cannot lock the queue for ordered consumption", response.code, response.remark);
             return self.on_lock_failed(now, assign, &error);
         }
         match body::locked_queues(response.body) {
             Ok(queues) if !queues.is_empty() => {
-                (assigned.lock, assigned.waiting_since) = (Some(Lock::Held(now.mono)), None);
+                assigned.lock = Some(Lock::Held(now.mono));
+                assigned.waiting_since = None;
                 if core::mem::take(&mut assigned.is_lock_failing) {
                     self.clear_consumer_error(group, &queue.topic);
                 }
@@ -92,7 +96,8 @@ impl Client {
     pub(crate) fn on_lock_failed(&mut self, now: Now, assign: AssignId, error: &ClientError) {
         let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return };
         assigned.is_lock_failing = true;
-        let (group, topic) = (assigned.group, assigned.queue.topic.clone());
+        let group = assigned.group;
+        let topic = assigned.queue.topic.clone();
         if matches!(assigned.lock, Some(lock @ Lock::Held(_)) if !lock.is_valid(now)) {
             self.lose_lock(now, group, assign);
         }
@@ -103,8 +108,10 @@ impl Client {
     /// it.
     fn lose_lock(&mut self, now: Now, group: GroupId, assign: AssignId) {
         let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return };
-        let (has_delivered, queue) = (assigned.has_delivered(), assigned.queue.clone());
-        (assigned.lock, assigned.window) = (Some(Lock::Wanted), None);
+        let has_delivered = assigned.has_delivered();
+        let queue = assigned.queue.clone();
+        assigned.lock = Some(Lock::Wanted);
+        assigned.window = None;
         if let Some(request_id) = assigned.in_flight.take() {
             self.connections.cancel(request_id);
         }

@@ -71,8 +71,11 @@ impl Client {
         let Some(address) = self.routes.master(&queue.broker).map(ToString::to_string) else {
             return self.on_read_failed(now, assign, &no_broker(&queue));
         };
-        let (group, topic, born_at) = (&*group.name, &*queue.topic, Some(now.wall));
-        let (max, invisible_ms) = (capacity as i32, assigned.invisible_ms as i64);
+        let group = &*group.name;
+        let topic = &*queue.topic;
+        let born_at = Some(now.wall);
+        let max = capacity as i32;
+        let invisible_ms = assigned.invisible_ms as i64;
         let poll_ms =
             if is_first || assigned.is_failing || assigned.has_backlog { 0 } else { self.config.pull_suspend as i64 };
         let request = if sub.lite.is_none() {
@@ -111,8 +114,11 @@ impl Client {
             purpose,
         );
         self.consumers.next_popped += 1;
-        (assigned.in_flight, assigned.last_pop) = (Some(request_id), self.consumers.next_popped);
-        (assigned.requested, assigned.pulled_at, assigned.lease) = (capacity, now.mono, sub.handling.lease);
+        assigned.in_flight = Some(request_id);
+        assigned.last_pop = self.consumers.next_popped;
+        assigned.requested = capacity;
+        assigned.pulled_at = now.mono;
+        assigned.lease = sub.handling.lease;
     }
 
     /// Handles a pop whose response is missing or an error. The broker may have leased jobs to this connection all the same.
@@ -158,7 +164,8 @@ impl Client {
     pub(crate) fn on_pop_response(&mut self, now: Now, assign: AssignId, response: &Response<'_>) {
         let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return };
         assigned.in_flight = None;
-        let (group, topic) = (assigned.group, assigned.queue.topic.clone());
+        let group = assigned.group;
+        let topic = assigned.queue.topic.clone();
         if response.code == Code::SUBSCRIPTION_NOT_EXIST {
             // The broker has lost a lite group's subscription, so the next attempt sends it again.
             assigned.claimed_on = None;
@@ -200,7 +207,8 @@ impl Client {
         let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return Ok(()) };
         let Some(group) = self.consumers.groups.get(&assigned.group) else { return Ok(()) };
         let Some(sub) = group.subs.get(&assigned.queue.topic) else { return Ok(()) };
-        let (name, broker_queue) = (group.name.clone(), assigned.queue.clone());
+        let name = group.name.clone();
+        let broker_queue = assigned.queue.clone();
         let retry_counts = response.field("orderCountInfo").unwrap_or_default();
         // An ordered response has one message of each queue, and lists the count of each queue after that of its message.
         let mut retry_counts = retry_counts
@@ -209,7 +217,8 @@ impl Client {
             .map(|count| count.rsplit(' ').next()?.parse().ok());
         let invisible_ms = response.field("invisibleTime").and_then(|ms| ms.parse().ok());
         let held_ms = assigned.lease.filter(|_| assigned.has_leases).or(invisible_ms).unwrap_or(assigned.invisible_ms);
-        let (is_lite, mut lite_queues) = (sub.lite.is_some(), Vec::new());
+        let is_lite = sub.lite.is_some();
+        let mut lite_queues = Vec::new();
         let mut undelivered = Vec::new();
         let mut bytes = buffered_bytes(assigned);
         assigned.largest_popped = 1;
@@ -239,8 +248,8 @@ impl Client {
                     message.reconsume_times = retry_counts.next().flatten().unwrap_or(0);
                 }
                 self.consumers.next_popped += 1;
-                let (size, is_isolated) =
-                    (message.size(), assigned.has_leases && sub.is_suspect(&message, self.consumers.by_id.len() == 1));
+                let size = message.size();
+                let is_isolated = assigned.has_leases && sub.is_suspect(&message, self.consumers.by_id.len() == 1);
                 let popped = Popped {
                     failure: alloc::string::String::new(),
                     serial: self.consumers.next_popped,

@@ -131,7 +131,9 @@ impl Client {
         if let Some(sub) = self.consumers.groups.get_mut(&group).and_then(|at| at.subs.get_mut(&assigned.queue.topic)) {
             sub.pace.record(now.mono, popped);
         }
-        let (serial, message, received_at) = (popped.serial, popped.message.clone(), popped.received_at);
+        let serial = popped.serial;
+        let message = popped.message.clone();
+        let received_at = popped.received_at;
         if !matches!(outcome, PopOutcome::Release(_)) {
             self.trace_consumed(now, group, &message, received_at, outcome == PopOutcome::Ack);
         }
@@ -195,7 +197,8 @@ impl Client {
 
     pub(super) fn send_renewals(&mut self, now: Now, assign: AssignId) {
         let Some(assigned) = self.consumers.assigned.get(&assign).filter(|at| !at.popped.is_empty()) else { return };
-        let (invisible_ms, renew_ms) = (assigned.invisible_ms as i64, assigned.renew_ms());
+        let invisible_ms = assigned.invisible_ms as i64;
+        let renew_ms = assigned.renew_ms();
         let lease_ms = assigned.has_leases.then_some(assigned.lease.unwrap_or(0) as i64);
         let max_retries = self.consumers.sub_at(assign).and_then(retry_limit);
         self.timers.set_sooner(now.mono.plus_ms(renew_ms), Timer::Watch);
@@ -206,7 +209,9 @@ impl Client {
             } else if (popped.must_renew || now.mono.ms_since(popped.renewed_at) >= renew_ms)
                 && let Some((group, all, index)) = self.find_popped(assign, *serial)
             {
-                (all[index].is_busy, all[index].must_renew, all[index].renewed_at) = (true, false, now.mono);
+                all[index].is_busy = true;
+                all[index].must_renew = false;
+                all[index].renewed_at = now.mono;
                 let (queue, lite) = locate(message.queue());
                 let alone = (popped.isolation > Isolation::Wanted).then_some(popped.isolation == Isolation::Claimed);
                 let renewal = Pop::ChangeInvisible {
@@ -265,7 +270,8 @@ impl Client {
         if assigned.lease.is_some() {
             return expired.iter().for_each(|job| self.lose_job(assign, job));
         }
-        let (group, queue) = (assigned.group, assigned.queue.clone());
+        let group = assigned.group;
+        let queue = assigned.queue.clone();
         if expired.iter().any(|popped| popped.is_busy) {
             assigned.invisible_ms = (assigned.invisible_ms * 2).min(MAX_INVISIBLE_MS);
         }
@@ -319,7 +325,8 @@ impl Client {
             }
             _ => {
                 // Only a lease is bound to a connection. Any other renewal is simply due again.
-                (popped.must_renew, popped.renewed_at) = (lease.is_some(), Instant(0));
+                popped.must_renew = lease.is_some();
+                popped.renewed_at = Instant(0);
                 // The other jobs must not wait for an unreachable broker.
                 if is_claim {
                     popped.outcome = Some(PopOutcome::Release(0));
@@ -404,9 +411,11 @@ impl Client {
         (outcome, max_retries): (PopOutcome, Option<i32>),
         purpose: Purpose,
     ) -> bool {
-        let (Popped { message, failure, .. }, receipt) = (popped, &*popped.receipt());
+        let Popped { message, failure, .. } = popped;
+        let receipt = &*popped.receipt();
         let (queue, lite) = locate(message.queue());
-        let (offset, origin_id) = (message.offset as i64, message.offset_message_id());
+        let offset = message.offset as i64;
+        let origin_id = message.offset_message_id();
         let failure = Some(&**failure).filter(|report| !report.is_empty());
         let change = |invisible_ms, suspend| {
             Request::Pop(Pop::ChangeInvisible {

@@ -130,7 +130,8 @@ const VERIFY_AFTER_MS: u64 = 100;
 impl ProcessQueue {
     /// Returns what the broker needs to verify the position, unless it has just served it.
     pub(super) fn last_read(&self, now: Now) -> Option<LastRead> {
-        let (age_ms, message) = (now.mono.ms_since(self.requested_at), self.window.as_ref()?.last_read);
+        let age_ms = now.mono.ms_since(self.requested_at);
+        let message = self.window.as_ref()?.last_read;
         let has_paused = now.mono.ms_since(self.served_at) >= VERIFY_AFTER_MS;
         (!self.is_served || self.is_on_slave || has_paused).then_some(LastRead { age_ms, message })
     }

@@ -41,7 +41,8 @@ impl Client {
         if queues.is_empty() {
             sub.progress = if sub.options.from == StartFrom::First { GroupProgress::None } else { GroupProgress::New };
         }
-        let (name, version) = (group.name.clone(), sub.version);
+        let name = group.name.clone();
+        let version = sub.version;
         for queue in queues {
             let Some(address) = self.routes.master_or_any(&queue.broker).map(ToString::to_string) else {
                 self.on_progress(now, id, &queue, version, Err(no_broker(&queue)));
@@ -93,7 +94,8 @@ impl Client {
         }
         sub.progress = if queues.is_empty() { GroupProgress::None } else { GroupProgress::Starting(queues.len()) };
         let at = if let StartFrom::Time(at) = sub.options.from { Some(at) } else { None };
-        let (name, version) = (group.name.clone(), sub.version);
+        let name = group.name.clone();
+        let version = sub.version;
         for queue in queues {
             let Some(address) = self.routes.master_or_any(&queue.broker).map(ToString::to_string) else {
                 self.on_group_started(now, id, topic, version);

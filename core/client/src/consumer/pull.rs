@@ -102,7 +102,8 @@ impl Client {
             return;
         };
         if assigned.source != address {
-            (assigned.source, assigned.is_served) = (address.clone(), false);
+            assigned.source.clone_from(&address);
+            assigned.is_served = false;
         }
         let commit_offset = window.commit_offset();
         let should_commit = master && commit_offset > 0 && !assigned.skips_commits;
@@ -214,7 +215,8 @@ impl Client {
         let seeks_first = assigned.seeks_first;
         assigned.seeks_first &= is_redirect;
         if !is_redirect {
-            (assigned.served_at, assigned.is_served) = (now.mono, true);
+            assigned.served_at = now.mono;
+            assigned.is_served = true;
             assigned.requested_at = assigned.pulled_at;
         }
         match response.code {
@@ -243,7 +245,8 @@ impl Client {
                     // onward. Earlier messages are still valid; pull the unacked ones again.
                     to = if skips { next } else { next.min(window.commit_offset()) };
                     *window = AckWindow::new(to);
-                    (assigned.highest_acked, assigned.is_served) = (0, false);
+                    assigned.highest_acked = 0;
+                    assigned.is_served = false;
                     self.report_lost(group, &queue);
                 }
                 if !seeks_first && response.remark != "OFFSET_RESET" {
@@ -282,7 +285,8 @@ impl Client {
             self.connections.cancel(request_id);
         }
         assigned.is_failing = true;
-        let (group, topic) = (assigned.group, assigned.queue.topic.clone());
+        let group = assigned.group;
+        let topic = assigned.queue.topic.clone();
         self.timers.set(now.mono.plus_ms(self.config.pull_error_delay), Timer::Queue(assign));
         self.report_consumer_error(group, &topic, error);
         self.refresh_route_throttled(now, &topic);

@@ -152,7 +152,8 @@ impl Client {
             return self.apply_allocation(now, id, topic, &allocation, 0);
         }
         let handover = if members.len() > 1 { HANDOVER_MS } else { 0 };
-        let (queues, client_id) = (&route.read, &self.config.client_id);
+        let queues = &route.read;
+        let client_id = &self.config.client_id;
         let names: Vec<&str> = members.iter().map(String::as_str).collect();
         let allocation = match sub.options.allocation {
             Allocation::Average => allocate::average(queues, &names, client_id).to_vec(),
@@ -249,7 +250,8 @@ impl Client {
             let assign = AssignId(self.consumers.next_assign);
             let Some(sub) = self.consumers.sub_mut(id, topic) else { return };
             let pops = queue.id == ANY_QUEUE;
-            let (skips_commits, ordered) = (pops || sub.options.reads_all_queues(), sub.options.ordered && !pops);
+            let skips_commits = pops || sub.options.reads_all_queues();
+            let ordered = sub.options.ordered && !pops;
             let is_same = |other: &MessageQueue| *other == queue || pops && other.broker == queue.broker;
             let existed = sub.initial_queues.as_ref().is_none_or(|initial| initial.iter().any(is_same));
             sub.assigned.insert(queue.clone(), assign);

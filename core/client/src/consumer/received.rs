@@ -157,11 +157,13 @@ impl Received {
 
     /// Moves this message into a batch of its own, so that it does not keep other messages in memory.
     pub(crate) fn detach(&mut self) {
-        let (bodies, properties) = (self.body().to_vec(), self.properties().to_string());
+        let bodies = self.body().to_vec();
+        let properties = self.properties().to_string();
         let envelope =
             Envelope { body_range: 0..bodies.len(), properties_range: 0..properties.len(), ..Envelope::clone(self) };
         let batch = Batch { queue: self.queue().clone(), envelopes: Vec::from([envelope]), bodies, properties };
-        (self.batch, self.index) = (Arc::new(batch), 0);
+        self.batch = Arc::new(batch);
+        self.index = 0;
     }
 
     /// Returns the producer-assigned ID, or the broker-assigned ID if there is none.

@@ -62,7 +62,8 @@ impl Client {
         error: (Cause, &str),
     ) {
         let Some(sub) = self.consumers.sub_of(consumer) else { return };
-        let (is_worker, is_ordered) = (sub.is_worker(), sub.options.ordered);
+        let is_worker = sub.is_worker();
+        let is_ordered = sub.options.ordered;
         let policy = RetryPolicy { retries: policy.retries.or(sub.handling.retries.filter(|_| is_worker)), ..policy };
         if let Some(delay) = policy.delay.filter(|_| !is_worker && !is_ordered) {
             self.check_delay(consumer, delay, policy.delay_ms(1), "use a worker, whose delays are exact");
@@ -107,13 +108,17 @@ impl Client {
 
     fn retry(&mut self, now: Now, assign: AssignId, offset: u64, policy: RetryPolicy, error: (Cause, &str)) {
         let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return };
-        let (group, in_order, is_broadcast) = (assigned.group, assigned.lock.is_some(), assigned.skips_commits);
+        let group = assigned.group;
+        let in_order = assigned.lock.is_some();
+        let is_broadcast = assigned.skips_commits;
         let Some(unacked) = assigned.unacked_mut(offset).filter(|at| at.state == DeliveryState::Delivered) else {
             return;
         };
         unacked.state = DeliveryState::SendingBack(policy);
         unacked.failure = report(&unacked.message, error);
-        let (message, received_at, failure) = (unacked.message.clone(), unacked.received_at, unacked.failure.clone());
+        let message = unacked.message.clone();
+        let received_at = unacked.received_at;
+        let failure = unacked.failure.clone();
         self.trace_consumed(now, group, &message, received_at, false);
         let delay = policy.ordered_delay_ms(message.reconsume_times).filter(|_| in_order);
         if delay.is_some() || is_broadcast {
@@ -143,7 +148,8 @@ impl Client {
             delay_ms: delay_ms as i64,
             failure,
         };
-        let (timers, timeout) = (&mut self.timers, self.config.request_timeout);
+        let timers = &mut self.timers;
+        let timeout = self.config.request_timeout;
         self.connections.send_request(
             now.mono,
             timers,
@@ -160,10 +166,12 @@ impl Client {
     pub(super) fn send_back(&mut self, now: Now, assign: AssignId, offset: u64, policy: RetryPolicy) {
         let Some(assigned) = self.consumers.assigned.get_mut(&assign) else { return };
         let Some(group) = self.consumers.groups.get(&assigned.group).map(|group| group.name.clone()) else { return };
-        let (in_order, master) = (assigned.lock.is_some(), self.routes.master(&assigned.queue.broker));
+        let in_order = assigned.lock.is_some();
+        let master = self.routes.master(&assigned.queue.broker);
         let Some(unacked) = assigned.unacked_mut(offset) else { return };
         unacked.state = DeliveryState::SendingBack(policy);
-        let (message, failure) = (unacked.message.clone(), unacked.failure.clone());
+        let message = unacked.message.clone();
+        let failure = unacked.failure.clone();
         let Some(address) = master.map(ToString::to_string) else {
             return self.on_send_back_failed(now, assign, offset);
         };
@@ -219,7 +227,8 @@ impl Client {
         else {
             return;
         };
-        let (message, policy) = (message.clone(), *policy);
+        let message = message.clone();
+        let policy = *policy;
         let Some(group) = self.consumers.groups.get(&group).map(|group| group.name.clone()) else { return };
         let times = message.reconsume_times.saturating_add(1);
         // If the body could not be decompressed, redeliver the message locally. A copy sent to the retry topic would

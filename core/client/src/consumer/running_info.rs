@@ -23,7 +23,8 @@ impl Client {
             // Skip a queue whose start offset is not known yet, because another member may still be reading it.
             let Some(offset) = assigned.window.as_ref().map(AckWindow::commit_offset) else { continue };
             let queue = &assigned.queue;
-            let (broker, topic) = (text(&queue.broker), text(&queue.topic));
+            let broker = text(&queue.broker);
+            let topic = text(&queue.topic);
             queues.push(format!(
                 "{{\"brokerName\":{broker},\"queueId\":{},\"topic\":{topic}}}:{{\"commitOffset\":{offset}}}",
                 queue.id

@@ -34,9 +34,12 @@ impl Client {
             let description = format!("cannot seek in queue {queue}: it is not assigned to this consumer");
             return Err(ClientError::usage(description));
         };
-        (assigned.window, assigned.seek_to, assigned.resume_at) = (None, Some(position), None);
+        assigned.window = None;
+        assigned.seek_to = Some(position);
+        assigned.resume_at = None;
         assigned.existed = true;
-        let (group, request_id) = (assigned.group, assigned.in_flight.take());
+        let group = assigned.group;
+        let request_id = assigned.in_flight.take();
         if let Some(request_id) = request_id {
             self.connections.cancel(request_id);
         }
@@ -152,7 +155,8 @@ impl Client {
     /// has not completed, returns `None` and sets the queue's timer.
     pub(super) fn initial_position(&mut self, now: Now, assign: AssignId) -> Option<StartFrom> {
         let assigned = self.consumers.assigned.get(&assign)?;
-        let (group, topic) = (assigned.group, assigned.queue.topic.clone());
+        let group = assigned.group;
+        let topic = assigned.queue.topic.clone();
         let commits = !assigned.skips_commits;
         self.query_progress(now, group, &topic);
         self.start_group(now, group, &topic, commits);
@@ -228,11 +232,17 @@ impl Client {
         if let Some(assigned) = self.consumers.assigned.get_mut(&assign) {
             let window = assigned.window.insert(AckWindow::new(offset));
             window.last_read = assigned.resume_at.take().and_then(|cursor| Some((offset as i64 - 1, cursor.stored?)));
-            (assigned.seek_to, assigned.served_at, assigned.is_served) = (None, now.mono, false);
+            assigned.seek_to = None;
+            assigned.served_at = now.mono;
+            assigned.is_served = false;
             assigned.requested_at = now.mono;
-            (assigned.undecoded, assigned.highest_acked, assigned.waiting_since) = (None, 0, None);
-            (assigned.is_failing, assigned.seeks_first) = (false, false);
-            let (group, topic) = (assigned.group, assigned.queue.topic.clone());
+            assigned.undecoded = None;
+            assigned.highest_acked = 0;
+            assigned.waiting_since = None;
+            assigned.is_failing = false;
+            assigned.seeks_first = false;
+            let group = assigned.group;
+            let topic = assigned.queue.topic.clone();
             self.clear_consumer_error(group, &topic);
             self.report_assignment(group, &topic, false);
         }

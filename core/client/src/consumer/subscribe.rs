@@ -76,7 +76,8 @@ impl Client {
                     "invalid worker options: `lease` must be 1 second to 24 hours, and `concurrency` 1 to 10,000",
                 ));
             }
-            (options.allocation, options.from) = (Allocation::Pop, StartFrom::First);
+            options.allocation = Allocation::Pop;
+            options.from = StartFrom::First;
             handling.retries.get_or_insert(MAX_RECONSUME as u32);
         }
         let tail = if let Source::LiteTail { count, .. } = source { count } else { 0 };
@@ -88,7 +89,8 @@ impl Client {
             return Err(ClientError::usage("the topic's name is too long for a default group; name a group"));
         }
         check_group(group)?;
-        let (mut topic, mut lite) = (Arc::<str>::from(topic), None);
+        let mut topic = Arc::<str>::from(topic);
+        let mut lite = None;
         match source {
             Source::Topic => {}
             Source::Lite { name, .. } | Source::LiteTail { name, .. } => {
@@ -111,7 +113,9 @@ impl Client {
                 ));
             }
             // A lite group is always ordered, and `First` spares it the query for the group's progress.
-            (options.allocation, options.ordered, options.from) = (Allocation::Pop, false, StartFrom::First);
+            options.allocation = Allocation::Pop;
+            options.ordered = false;
+            options.from = StartFrom::First;
         }
         check_options(&options)?;
         let is_pop = options.allocation == Allocation::Pop;

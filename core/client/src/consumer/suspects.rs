@@ -87,7 +87,8 @@ impl Client {
             let broker = self.consumers.assigned.get_mut(&assign)?;
             let job = broker.popped.get(at)?;
             let is_overdue = slots.is_none() && now.mono.ms_since(job.received_at) >= MAX_ISOLATION_MS;
-            let (limit, is_suspect) = (limit(job, broker, slots), job.is_suspect());
+            let limit = limit(job, broker, slots);
+            let is_suspect = job.is_suspect();
             let can_claim = load.running == 0 && (is_overdue || !is_suspect || highest <= Some(Isolation::Wanted));
             let has_room = load.suspects < load.limit.map_or(limit, |lowest| lowest.min(limit))
                 && Some(load.running) < slots
@@ -104,7 +105,8 @@ impl Client {
                 return (limit > 0).then_some(load.running);
             };
             if is_suspect && slots.is_some() {
-                let (group, topic) = (broker.group, broker.queue.topic.clone());
+                let group = broker.group;
+                let topic = broker.queue.topic.clone();
                 let text = "runs fewer interrupted jobs at a time, to find one that crashes its process; to avoid this, close the worker before the process exits";
                 self.warn(group, &topic, Warning::Suspects, text);
             }
@@ -124,17 +126,21 @@ impl Client {
                     _ if job.outcome.is_some() => {}
                     Isolation::None => load.running += usize::from(job.is_delivered),
                     Isolation::Wanted => {
-                        (load.waiting, load.next) = (load.waiting + 1, load.next.or(Some((*assign, at))));
+                        load.waiting += 1;
+                        load.next = load.next.or(Some((*assign, at)));
                     }
                     isolation => {
                         let limit = limit(job, broker, slots);
-                        (load.running, load.suspects) = (load.running + 1, load.suspects + 1);
+                        load.running += 1;
+                        load.suspects += 1;
                         load.limit = Some(load.limit.map_or(limit, |lowest| lowest.min(limit)));
                         load.highest = load.highest.max(Some((isolation, *assign, at)));
                         let job = &mut broker.popped[at];
                         if !(job.is_delivered || job.must_renew || job.is_busy) {
-                            (job.is_delivered, job.received_at) = (true, now.mono);
-                            let (queue, batch) = (job.message.queue().clone(), Vec::from([job.message.clone()]));
+                            job.is_delivered = true;
+                            job.received_at = now.mono;
+                            let queue = job.message.queue().clone();
+                            let batch = Vec::from([job.message.clone()]);
                             self.events.push_back(Event::Messages { consumer, queue, batch });
                         }
                     }
@@ -146,7 +152,8 @@ impl Client {
 
     fn set_isolation(&mut self, now: Now, assign: AssignId, at: usize, isolation: Isolation) {
         if let Some(job) = self.consumers.assigned.get_mut(&assign).and_then(|broker| broker.popped.get_mut(at)) {
-            (job.isolation, job.must_renew) = (isolation, true);
+            job.isolation = isolation;
+            job.must_renew = true;
             self.send_renewals(now, assign);
         }
     }

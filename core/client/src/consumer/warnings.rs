@@ -36,7 +36,8 @@ impl Client {
         else {
             return;
         };
-        let (options, concurrency) = (&sub.options, sub.handling.concurrency);
+        let options = &sub.options;
+        let concurrency = sub.handling.concurrency;
         let (per_queue, remedy) = match options.allocation {
             Allocation::Pop => (options.prefetch.min(MAX_UNACKED), "use a worker"),
             _ if options.ordered => (1, "add queues to the topic"),

@@ -186,7 +186,8 @@ impl Client {
     fn on_send_throttled(&mut self, now: Now, id: SendId, error: ClientError, delay_ms: u64) {
         self.producers.wake_next(&mut self.timers, id);
         let Some(send) = self.producers.sends.get_mut(&id) else { return };
-        (send.error, send.failures) = (Some(error), send.failures + 1);
+        send.error = Some(error);
+        send.failures += 1;
         // Retries are 1 ms apart, so that a burst of refused sends does not return all at once.
         let until = now.mono.plus_ms(delay_ms.min(send.timeout)).max(self.producers.throttled_until.plus_ms(1));
         if until >= send.deadline {
@@ -219,7 +220,8 @@ impl Client {
 
     /// Cancels the send backoff and stops avoiding faulty brokers.
     pub(crate) fn cancel_send_backoff(&mut self, now: Now) {
-        (self.producers.retry_at, self.producers.faulty) = (now.mono, FaultyBrokers::default());
+        self.producers.retry_at = now.mono;
+        self.producers.faulty = FaultyBrokers::default();
         for (id, send) in self.producers.sends.iter().filter(|(_, send)| send.in_flight.is_none() && send.failures > 0)
         {
             let needs_route = self.routes.topics.get(&send.topic).is_some_and(|topic| topic.waiting.contains(id));

@@ -82,7 +82,8 @@ impl Client {
     /// Completes a [`LaneStep::Select`].
     pub(super) fn finish_select(&mut self, id: SendId, queue: MessageQueue) {
         self.take_send(id);
-        let (message_id, offset_message_id) = (String::new(), String::new());
+        let message_id = String::new();
+        let offset_message_id = String::new();
         let result = SendResult { status: SendStatus::SendOk, message_id, offset_message_id, queue, offset: None };
         self.events.push_back(Event::Sent {
             id,

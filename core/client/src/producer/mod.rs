@@ -220,7 +220,9 @@ impl Producers {
     pub(super) fn new(config: &ClientConfig, random: &mut Random) -> Self {
         let ip = config.ip.unwrap_or_else(|| IpAddr::V4(Ipv4Addr::from_bits(random.next() as u32)));
         let keys = UniqueKeys::new(ip, config.pid, random.next() as u32, random.next() as u16);
-        let (sends, groups, cursors) = (DequeMap::default(), VecSet::default(), VecMap::new());
+        let sends = DequeMap::default();
+        let groups = VecSet::default();
+        let cursors = VecMap::new();
         Self {
             sends,
             bytes: 0,
@@ -314,12 +316,15 @@ impl Client {
         check_message(&message, self.config.max_message_size)?;
         let key = key.unwrap_or_else(|| self.producers.keys.next(now));
         let properties = message::property_string(&message, &key)?;
-        let (group, topic) = (self.producers.group(group), self.routes.name(&message.topic));
+        let group = self.producers.group(group);
+        let topic = self.routes.name(&message.topic);
         let mut send = PendingSend::new(now, &self.config, group, topic, properties);
-        (send.hash, send.lite) = (sharding_hash(&message), LiteTarget::of(&message));
+        send.hash = sharding_hash(&message);
+        send.lite = LiteTarget::of(&message);
         send.dedup_hash = message.properties.get(DEDUP).map(|key| java_hash(key));
         send.is_reply = message.properties.contains_key(REPLY);
-        (send.flag, send.sys_flag) = (message.flag, message.sys_flag());
+        send.flag = message.flag;
+        send.sys_flag = message.sys_flag();
         send.expects_callback = send.sys_flag & sys_flag::TRANSACTION_PREPARED != 0
             || !send.is_reply && message.properties.contains_key(REPLY_TO_CLIENT);
         send.body = message.body;
@@ -342,12 +347,15 @@ impl Client {
         let Some(first) = messages.first() else {
             return Err(ClientError::usage("the batch is empty; add at least one message"));
         };
-        let (topic, wait, hash) = (first.topic.clone(), first.properties.get(WAIT).cloned(), sharding_hash(first));
+        let topic = first.topic.clone();
+        let wait = first.properties.get(WAIT).cloned();
+        let hash = sharding_hash(first);
         if topic.starts_with(RETRY_PREFIX) {
             return Err(ClientError::usage("cannot send a batch to a retry topic; send the messages separately"));
         }
         let lite = first.properties.get(LITE_TOPIC);
-        let (mut body, mut keys) = (Vec::new(), Vec::with_capacity(messages.len()));
+        let mut body = Vec::new();
+        let mut keys = Vec::with_capacity(messages.len());
         for message in messages {
             check_message(message, self.config.max_message_size)?;
             if message.sys_flag() != 0 || [REPLY, DEDUP].iter().any(|name| message.properties.contains_key(*name)) {
@@ -390,7 +398,10 @@ impl Client {
         }
         let properties = message::property_string(&outer, &self.producers.keys.next(now))?;
         let mut send = PendingSend::new(now, &self.config, self.producers.group(group), Arc::from(topic), properties);
-        (send.body, send.keys, send.hash, send.batch) = (body, keys, hash, true);
+        send.body = body;
+        send.keys = keys;
+        send.hash = hash;
+        send.batch = true;
         send.lite = LiteTarget::of(first);
         self.start_send(now, send, options)
     }
@@ -424,7 +435,8 @@ impl Client {
             }
             send.hash = None;
         }
-        let (sends, bytes) = (self.producers.application_sends(), self.producers.bytes);
+        let sends = self.producers.application_sends();
+        let bytes = self.producers.bytes;
         if sends >= self.config.max_sends || (sends > 0 && bytes + send.body.len() > self.config.max_send_bytes) {
             return Err(ClientError::new(
                 ErrorKind::Overloaded,
@@ -433,14 +445,16 @@ impl Client {
                 ),
             ));
         }
-        (send.fixed_queue, send.oneway) = (options.queue.clone(), options.oneway);
+        send.fixed_queue.clone_from(&options.queue);
+        send.oneway = options.oneway;
         if send.has_one_attempt() || options.oneway {
             send.attempts_left = 1;
         } else if let Some(retries) = options.retries {
             send.attempts_left = retries.saturating_add(1);
         }
         if let Some(timeout) = options.timeout {
-            (send.deadline, send.timeout) = (now.mono.plus_ms(timeout), timeout);
+            send.deadline = now.mono.plus_ms(timeout);
+            send.timeout = timeout;
         }
 
         if !is_registered {
@@ -472,7 +486,8 @@ impl Client {
         send.body.clone_from(&message.body);
         send.keys.push(key);
         send.flag = message.flag;
-        (send.reconsume_times, send.max_reconsume_times) = (reconsume_times, Some(max_reconsume_times));
+        send.reconsume_times = reconsume_times;
+        send.max_reconsume_times = Some(max_reconsume_times);
         self.enqueue_send(now, send);
         Ok(())
     }
@@ -485,9 +500,11 @@ impl Client {
         }
         let key = self.producers.keys.next(now);
         let Ok(properties) = message::property_string(&message, &key) else { return };
-        let (group, topic) = (self.add_producer_group(group), self.routes.name(&message.topic));
+        let group = self.add_producer_group(group);
+        let topic = self.routes.name(&message.topic);
         let mut send = PendingSend::new(now, &self.config, group, topic, properties);
-        (send.origin, send.body) = (SendOrigin::Internal, message.body);
+        send.origin = SendOrigin::Internal;
+        send.body = message.body;
         send.keys.push(key);
         self.enqueue_send(now, send);
     }
@@ -635,7 +652,9 @@ impl Client {
             Urgency::Now,
             Purpose::Send(id),
         );
-        (send.in_flight, send.sent_at, send.queue) = (Some(request_id), now.mono, Some(queue));
+        send.in_flight = Some(request_id);
+        send.sent_at = now.mono;
+        send.queue = Some(queue);
         self.producers.wake_next(&mut self.timers, id);
     }
 

@@ -61,7 +61,8 @@ impl Producers {
     /// [`Self::wake_next`].
     pub(super) fn wait_for_turn(&mut self, id: SendId) -> bool {
         let Some(send) = self.sends.get(&id).filter(|send| send.is_in_sequence()) else { return false };
-        let (mut predecessor, mut blocker) = (None, None);
+        let mut predecessor = None;
+        let mut blocker = None;
         for (other_id, other) in
             self.sends.iter().filter(|(other_id, other)| **other_id != id && other.shares_sequence(send))
         {
@@ -80,8 +81,10 @@ impl Producers {
         let throttled_until = blocker.and_then(|blocker| blocker.throttled_until).map(|_| Instant(0));
         let cause = blocker.map(|blocker| blocker.error.clone());
         let Some(send) = self.sends.get_mut(&id) else { return false };
-        (send.awaits_turn, send.throttled_until) = (cause.is_some(), send.throttled_until.or(throttled_until));
-        (send.error, send.after) = (send.error.take().or(cause.flatten()), after);
+        send.awaits_turn = cause.is_some();
+        send.throttled_until = send.throttled_until.or(throttled_until);
+        send.error = send.error.take().or(cause.flatten());
+        send.after = after;
         self.may_have_waiters |= send.awaits_turn;
         send.awaits_turn
     }
@@ -106,7 +109,9 @@ impl Producers {
         if self.keeps_order(send) {
             return;
         }
-        let (hash, lite, topic) = (send.hash, send.lite.clone(), send.topic.clone());
+        let hash = send.hash;
+        let lite = send.lite.clone();
+        let topic = send.topic.clone();
         for (earlier_id, earlier) in self.sends.iter_mut().take_while(|(earlier_id, _)| **earlier_id < id) {
             if earlier.is_in_sequence() && earlier.hash == hash && earlier.lite == lite && earlier.topic == topic {
                 earlier.deadline = Instant(0);

@@ -114,7 +114,9 @@ mod tests {
     #[test]
     fn failed_or_slow_broker_is_avoided_temporarily() {
         let three_brokers = queues(&[("a", 1), ("b", 1), ("c", 1)]);
-        let (mut faulty, a, b): (_, Arc<str>, Arc<str>) = (FaultyBrokers::default(), "a".into(), "b".into());
+        let mut faulty = FaultyBrokers::default();
+        let a: Arc<str> = "a".into();
+        let b: Arc<str> = "b".into();
         let selected = |faulty: &FaultyBrokers, ms, last| {
             let mut cursor = 0;
             let selected = (0..3)

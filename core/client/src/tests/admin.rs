@@ -102,7 +102,10 @@ fn key_query_searches_all_brokers_and_filters_results() {
     world.put("b", "T", 1, "KEYS\u{1}z\u{2}UNIQ_KEY\u{1}2\u{2}", "second");
     world.put("b", "T", 1, "KEYS\u{1}y\u{2}UNIQ_KEY\u{1}3\u{2}", "third");
     let query = |key: &str, unique, max| {
-        let (topic, key, from, to) = ("T".to_owned(), key.to_owned(), Unix(0), Unix(i64::MAX));
+        let topic = "T".to_owned();
+        let key = key.to_owned();
+        let from = Unix(0);
+        let to = Unix(i64::MAX);
         AdminRequest::QueryMessages { topic, key, unique, from, to, max }
     };
     let mut bodies = |key: &str, unique, max| match call(&mut world, query(key, unique, max)) {

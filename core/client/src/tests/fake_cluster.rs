@@ -37,7 +37,8 @@ impl Cluster {
     }
 
     pub(super) fn read(&self, key: &Key, offset: u64, max: usize) -> Reply<Vec<u8>> {
-        let (min, end) = (self.min.get(key).copied().unwrap_or(0), self.next.get(key).copied().unwrap_or(0));
+        let min = self.min.get(key).copied().unwrap_or(0);
+        let end = self.next.get(key).copied().unwrap_or(0);
         let all = self.messages.get(key).into_iter().flatten();
         let records: Vec<Vec<u8>> =
             all.filter(|(at, _)| *at >= offset && *at >= min).take(max).map(|(_, bytes)| bytes.clone()).collect();

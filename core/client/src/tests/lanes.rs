@@ -3,7 +3,8 @@
 use super::*;
 
 fn start(world: &mut World, queue: Option<MessageQueue>, step: LaneStep) -> SendId {
-    let (now, options) = (world.time(), SendOptions { queue, ..SendOptions::default() });
+    let now = world.time();
+    let options = SendOptions { queue, ..SendOptions::default() };
     let id = world.client.lane_step(now, "p", OutgoingMessage::new("T", "x"), &options, step).unwrap();
     world.run();
     id

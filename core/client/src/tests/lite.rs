@@ -46,7 +46,8 @@ fn lite_sends_keep_their_order_and_their_broker_through_an_outage() {
     let mut world = World::new(&["a", "b"]).topic("T", 4);
     let mut ids = Vec::from([send(&mut world, "0")]);
     world.advance(10);
-    let (address, brokers) = (world.address("a"), world.cluster.brokers.clone());
+    let address = world.address("a");
+    let brokers = world.cluster.brokers.clone();
     world.cluster.dead.insert(address.clone());
     world.disconnect(&address);
     world.cluster.brokers.remove(0);
@@ -54,7 +55,8 @@ fn lite_sends_keep_their_order_and_their_broker_through_an_outage() {
         ids.push(send(&mut world, &n.to_string()));
         world.advance(70);
     }
-    (world.cluster.brokers, world.cluster.dead) = (brokers, BTreeSet::new());
+    world.cluster.brokers = brokers;
+    world.cluster.dead = BTreeSet::new();
     world.advance(1_500);
     assert!(ids.into_iter().all(|id| world.sent(id).is_ok()));
     assert_eq!(stored(&world, "a"), (0..20).map(|n| n.to_string()).collect::<Vec<_>>());
@@ -84,7 +86,9 @@ fn refused_lite_send_is_retried_only_if_no_later_one_was_stored() {
 #[test]
 fn invalid_lite_sends_and_subscriptions_are_refused() {
     let mut world = World::new(&["a"]);
-    let (now, client, options) = (world.time(), &mut world.client, SendOptions::default());
+    let now = world.time();
+    let client = &mut world.client;
+    let options = SendOptions::default();
     let message = |name: &str| OutgoingMessage::new("T", "x").lite(name);
     let fixed =
         SendOptions { queue: Some(MessageQueue { topic: "T".into(), broker: "a".into(), id: 0 }), ..options.clone() };

@@ -151,7 +151,8 @@ impl World {
     fn build(brokers: &[&str], config: ClientConfig, seed: u64) -> Self {
         let brokers = (2..).zip(brokers).map(|(i, name)| ((*name).to_owned(), format!("10.0.0.{i}:10911"))).collect();
         let cluster = Cluster { brokers, ..Cluster::default() };
-        let (client, (conns, events)) = (Client::new(config, seed, START).unwrap(), Default::default());
+        let client = Client::new(config, seed, START).unwrap();
+        let (conns, events) = Default::default();
         Self { client, cluster, now: START.mono, wall_jump: 0, conns, next_conn: 0, dials: 0, events }
     }
 

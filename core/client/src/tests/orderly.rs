@@ -101,7 +101,8 @@ fn nacked_message_blocks_queue_until_dead_lettered() {
 fn lock_is_renewed_after_reconnect_without_busy_loop() {
     let mut world = with_messages(1);
     subscribe(&mut world, ordered());
-    let (address, locks) = (world.address("a"), world.count("lock"));
+    let address = world.address("a");
+    let locks = world.count("lock");
     world.disconnect(&address);
     world.advance(1_000);
     assert_eq!(world.count("lock"), locks + 1, "the lock is renewed, because a restarted broker loses its locks");

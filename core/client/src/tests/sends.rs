@@ -30,7 +30,8 @@ fn first_send_requests_route_then_heartbeats() {
 fn queue_change_is_reported_for_sends_by_key() {
     let mut world = World::new(&["a"]).topic("T", 4);
     let send = |world: &mut World| {
-        let (now, message) = (world.time(), OutgoingMessage::new("T", "x").by("customer-7"));
+        let now = world.time();
+        let message = OutgoingMessage::new("T", "x").by("customer-7");
         let id = world.client.send(now, "p", message, &SendOptions::default()).unwrap();
         world.run();
         world.sent(id).unwrap()[0].queue.id
@@ -56,7 +57,8 @@ fn queue_change_is_reported_for_sends_by_key() {
 fn broker_that_the_namesrv_omits_keeps_its_keys_for_a_while() {
     let mut world = World::new(&["a", "b"]).topic("T", 1);
     let send = |world: &mut World, key: &str| {
-        let (now, message) = (world.time(), OutgoingMessage::new("T", "x").by(key));
+        let now = world.time();
+        let message = OutgoingMessage::new("T", "x").by(key);
         let id = world.client.send(now, "p", message, &SendOptions::default()).unwrap();
         world.advance(4_000);
         world.sent(id).map_or("-".into(), |sent| sent[0].queue.broker.clone())
@@ -100,7 +102,8 @@ fn first_queue_is_random() {
 fn retryable_refusal_is_retried_on_another_broker() {
     for code in [1, 2, 14, 16, 17, 204, 205, 1500] {
         let mut world = World::new(&["a", "b"]).topic("T", 4);
-        let (a, b) = (world.address("a"), world.address("b"));
+        let a = world.address("a");
+        let b = world.address("b");
         world.cluster.refusals.insert(a.clone(), [Code(code); 9].into());
         for _ in 0..8 {
             let id = send(&mut world, "T", "x");
@@ -121,7 +124,8 @@ fn retry_waits_for_the_broker_that_may_have_the_message() {
         let id = world.client.send(world.time(), "p", message, &SendOptions::default()).unwrap();
         world.run();
         let first = world.cluster.log.iter().find(|entry| entry.summary.starts_with("send")).unwrap().address.clone();
-        (world.cluster.silent, world.cluster.dead) = ([].into(), [first.clone()].into());
+        world.cluster.silent = [].into();
+        world.cluster.dead = [first.clone()].into();
         world.disconnect(&first);
         world.advance(down_ms);
         world.cluster.dead.clear();
@@ -143,7 +147,8 @@ fn dedup_key_selects_the_same_broker_in_every_client() {
         };
         (0..90).map(broker).collect::<String>()
     };
-    let (two, three) = (brokers(1, &["a", "b"]), brokers(2, &["c", "b", "a"]));
+    let two = brokers(1, &["a", "b"]);
+    let three = brokers(2, &["c", "b", "a"]);
     assert!(two.chars().zip(three.chars()).all(|(before, after)| before == after || after == 'c'));
     assert!(["a", "b", "c"].iter().all(|name| three.matches(name).count() > 15), "{three}");
 }
@@ -260,11 +265,13 @@ fn attempt_counts_match_javascript_reference() {
         rows.take_while(|line| line.starts_with('|')).map(|row| row.split('|').map(str::trim).collect()).collect();
     assert_eq!(rows.len(), 7, "{rows:?}");
     for row in rows {
-        let (name, default_attempts, fixed_queue_attempts) =
-            (row[1].split('`').nth(1).expect("a code"), row[2], row[3]);
+        let name = row[1].split('`').nth(1).expect("a code");
+        let default_attempts = row[2];
+        let fixed_queue_attempts = row[3];
         let matches_doc =
             |count: u32, documented: &str| documented.parse().map_or(count > 3, |documented: u32| count == documented);
-        let (message, default_options) = (|| OutgoingMessage::new("T", "x"), SendOptions::default());
+        let message = || OutgoingMessage::new("T", "x");
+        let default_options = SendOptions::default();
         for as_batch in [false, true] {
             let count = attempts(name, &default_options, message(), as_batch);
             assert!(matches_doc(count, default_attempts), "{name}: {count} times");
@@ -340,7 +347,8 @@ fn sends_survive_server_restart() {
         ids.push(world.client.send(now, "p", OutgoingMessage::new("T", "x"), &options).unwrap());
     }
     // A send to a specific queue is not retried, because later sends could overtake it during the backoff (ORD-2).
-    let (now, options) = (world.time(), SendOptions { queue: Some(queue), ..SendOptions::default() });
+    let now = world.time();
+    let options = SendOptions { queue: Some(queue), ..SendOptions::default() };
     let in_order = world.client.send(now, "p", OutgoingMessage::new("T", "x"), &options).unwrap();
     world.advance(2_000);
     assert!(!ids.iter().any(|id| world.is_sent(*id)));
@@ -563,7 +571,8 @@ fn invalid_messages_are_rejected_before_sending() {
 #[test]
 fn send_is_rejected_at_in_flight_limit() {
     let mut config = ClientConfig::new([NAMESRV.to_owned()].into(), "me");
-    (config.max_sends, config.max_send_bytes) = (2, 100);
+    config.max_sends = 2;
+    config.max_send_bytes = 100;
     let mut world = World::with(&["a"], config).topic("T", 1);
     let address = world.address("a");
     world.cluster.silent.insert(address);
@@ -636,7 +645,8 @@ fn first_send_fails_over_from_a_silent_namesrv() {
 #[test]
 fn keyed_send_that_may_be_stored_is_not_repeated_without_deduplication() {
     let mut world = World::new(&["a"]).topic("T", 1);
-    let (now, address) = (world.time(), world.address("a"));
+    let now = world.time();
+    let address = world.address("a");
     world.cluster.refusals.insert(address, [Code::SYSTEM_ERROR].into());
     let id = world.client.send(now, "p", OutgoingMessage::new("T", "x").by("k"), &SendOptions::default()).unwrap();
     world.advance(4_000);
@@ -648,7 +658,8 @@ fn keyed_send_in_doubt_follows_its_key_once_the_former_broker_lacks_it() {
     let mut world = World::new(&["a", "b"]).topic("T", 1);
     world.cluster.dedups = true;
     let send = |world: &mut World| {
-        let (now, message) = (world.time(), OutgoingMessage::new("T", "x").by("1"));
+        let now = world.time();
+        let message = OutgoingMessage::new("T", "x").by("1");
         let id = world.client.send(now, "p", message, &SendOptions::default()).unwrap();
         world.advance(4_000);
         world.sent(id).unwrap()[0].queue.broker.clone()
@@ -666,7 +677,8 @@ fn first_send_after_a_freeze_uses_new_connections() {
     send(&mut world, "T", "before");
     let dials = world.dials;
     world.now = world.now.plus_ms(150_000);
-    let (now, message) = (world.time(), OutgoingMessage::new("T", "x").by("k"));
+    let now = world.time();
+    let message = OutgoingMessage::new("T", "x").by("k");
     let id = world.client.send(now, "p", message, &SendOptions::default()).unwrap();
     world.run();
     assert!(world.sent(id).is_ok() && world.dials == dials + 2);

@@ -27,7 +27,8 @@ impl SlowLink {
     }
 
     fn send(&mut self, topic: &str, len: usize) -> SendId {
-        let (now, message) = (self.world.time(), OutgoingMessage::new(topic, alloc::vec![7; len]));
+        let now = self.world.time();
+        let message = OutgoingMessage::new(topic, alloc::vec![7; len]);
         let id = self.world.client.send(now, "P", message, &SendOptions::default()).unwrap();
         self.route_outputs();
         id

@@ -160,9 +160,11 @@ fn bad_provider_is_retried_with_backoff_and_the_reader_keeps_its_position() {
         device.provider = provider;
         device.advance(70_000);
         device.world.put("a", "T", 0, "", "missed");
-        let (calls, dials) = (device.calls.len(), device.world.dials);
+        let calls = device.calls.len();
+        let dials = device.world.dials;
         device.advance(300_000);
-        let (calls, dials) = (device.calls.len() - calls, device.world.dials - dials);
+        let calls = device.calls.len() - calls;
+        let dials = device.world.dials - dials;
         assert!((5..=30).contains(&calls) && dials <= 120, "{part}: {calls} calls and {dials} dials in five minutes");
         assert!(device.token_errors().iter().any(|error| error.contains(part)), "{:?}", device.token_errors());
         let is_reported =
@@ -192,7 +194,8 @@ fn device_that_slept_past_expiry_gets_a_new_token_without_an_error() {
     for wall_jump in [7_200_000, 0] {
         let mut device = Device::reading(lasting(3_600_000));
         device.advance(10_000);
-        (device.world.cluster.slept_ms, device.world.wall_jump) = (7_200_000, wall_jump);
+        device.world.cluster.slept_ms = 7_200_000;
+        device.world.wall_jump = wall_jump;
         device.advance(50);
         device.world.put("a", "T", 0, "", "missed");
         device.advance(2_000);

@@ -9,7 +9,8 @@ use super::*;
 proptest! {
     #[test]
     fn map_matches_btree_map(steps in proptest::collection::vec((0_u8..5, 0_u16..40, any::<u8>()), 0..200)) {
-        let (mut map, mut model) = (VecMap::new(), BTreeMap::new());
+        let mut map = VecMap::new();
+        let mut model = BTreeMap::new();
         for (step, key, value) in steps {
             match step {
                 0 | 1 => prop_assert_eq!(map.insert(key, value), model.insert(key, value)),
@@ -32,7 +33,8 @@ proptest! {
 
     #[test]
     fn deque_map_matches_btree_map(steps in proptest::collection::vec((any::<bool>(), 0_u16..20, any::<u8>()), 0..200)) {
-        let (mut map, mut model) = (DequeMap::default(), BTreeMap::new());
+        let mut map = DequeMap::default();
+        let mut model = BTreeMap::new();
         for (is_insert, key, value) in steps {
             if is_insert {
                 map.insert(key, value);

@@ -35,7 +35,8 @@ pub(crate) async fn ack(host: &impl Host, request: AckMessageRequest) -> Result<
         if overall.get_or_insert_with(|| status.clone()).code != status.code {
             overall = Some(Status::new(Code::MultipleResults, "the results differ; check the status of each entry"));
         }
-        let (message_id, receipt_handle) = (entry.message_id, entry.receipt_handle);
+        let message_id = entry.message_id;
+        let receipt_handle = entry.receipt_handle;
         entries.push(AckMessageResultEntry { message_id, receipt_handle, status: Some(status) });
     }
     Ok(AckMessageResponse { status: overall, entries })
@@ -65,7 +66,8 @@ pub(crate) async fn change_invisible(
 
 async fn try_change_invisible(host: &impl Host, request: &ChangeInvisibleDurationRequest) -> Result<String, Status> {
     let (group, topic) = group_and_topic(request.group.as_ref(), request.topic.as_ref())?;
-    let (handle, suspend) = (parse(host, &request.receipt_handle)?, request.suspend());
+    let handle = parse(host, &request.receipt_handle)?;
+    let suspend = request.suspend();
     let mut invisible_ms = request.invisible_duration.map_or(0, Duration::as_ms);
     let max_ms = host.view(|view| view.limits().max_delay_ms);
     if handle.is_renewed {

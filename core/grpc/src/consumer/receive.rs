@@ -49,7 +49,8 @@ async fn try_receive<H: Host>(host: &H, request: ReceiveMessageRequest) -> Resul
         let lite_model = view.group(group).and_then(|group| group.lite).map(|lite| lite.model);
         (view.limits().max_delay_ms, view.topic(topic).is_some(), lite_model)
     });
-    let (renew, filter) = (request.auto_renew, Filter::new(request.filter_expression.as_ref()));
+    let renew = request.auto_renew;
+    let filter = Filter::new(request.filter_expression.as_ref());
     let invisible_ms = if renew {
         RENEWED_INVISIBLE_MS.min(max_invisible_ms)
     } else {
@@ -108,7 +109,8 @@ async fn try_receive<H: Host>(host: &H, request: ReceiveMessageRequest) -> Resul
                 lite::permit(host, group, topic, names.collect())?;
             }
             let broker = host.view(|view| view.name().into());
-            let (group, topic) = (group.into(), resource.cloned().unwrap_or_default());
+            let group = group.into();
+            let topic = resource.cloned().unwrap_or_default();
             Ok(Received::new(host, Batch { broker, group, topic, invisible_ms, is_renewed: renew, delivered }))
         }
         Reply::Refused(refusal) => Err(refusal.into()),

@@ -44,7 +44,8 @@ impl<L: AsRef<[u8]>> Batch<L> {
     }
 
     fn handle(&self, index: usize) -> Option<Handle<'_>> {
-        let (message, popped_at) = (self.delivered.messages.get(index)?, self.delivered.popped_at);
+        let message = self.delivered.messages.get(index)?;
+        let popped_at = self.delivered.popped_at;
         Some(Handle { is_renewed: self.is_renewed, ..Handle::new(&self.broker, message, popped_at, self.invisible_ms) })
     }
 
@@ -54,7 +55,8 @@ impl<L: AsRef<[u8]>> Batch<L> {
 
     /// Converts a message. Returns `None` if its record is malformed, which the broker has already ruled out.
     fn message(&self, index: usize) -> Option<Message> {
-        let (record, handle) = (self.record(index)?, self.handle(index)?);
+        let record = self.record(index)?;
+        let handle = self.handle(index)?;
         let mut message = message::from_record(&record);
         // Clients repeat this topic in their acks.
         message.topic = Some(self.topic.clone());
@@ -62,7 +64,8 @@ impl<L: AsRef<[u8]>> Batch<L> {
         system.receipt_handle = Some(handle.to_string());
         system.delivery_attempt = Some(handle.attempt);
         system.invisible_duration = Some(Duration::from_ms(self.invisible_ms));
-        (system.queue_id, system.queue_offset) = (handle.queue_id, Some(handle.offset));
+        system.queue_id = handle.queue_id;
+        system.queue_offset = Some(handle.offset);
         Some(message)
     }
 
@@ -226,7 +229,8 @@ fn compress(mut message: Message) -> Message {
     // A corrupt body must keep the digest that marks it.
     if !message.user_properties.contains_key(message::BODY_ERROR) {
         let system = message.system_properties.get_or_insert_default();
-        let (crc, len) = (crc32fast::hash(&message.body), message.body.len() as u32);
+        let crc = crc32fast::hash(&message.body);
+        let len = message.body.len() as u32;
         let deflated = miniz_oxide::deflate::compress_to_vec(&message.body, 1);
         message.body = [&HEADER[..], &deflated, &crc.to_le_bytes(), &len.to_le_bytes()].concat().into();
         system.set_body_encoding(Encoding::Gzip);

@@ -48,7 +48,8 @@ fn polling(ms: i64, request: ReceiveMessageRequest) -> ReceiveMessageRequest {
 
 /// Receives messages, and checks that they come between a status and a timestamp.
 pub(crate) fn receive(host: &TestHost, request: &ReceiveMessageRequest) -> (Code, Vec<Message>) {
-    let (mut decoder, mut contents) = (frame::Decoder::new(usize::MAX), Vec::new());
+    let mut decoder = frame::Decoder::new(usize::MAX);
+    let mut contents = Vec::new();
     for chunk in host.run(crate::receive(host, request.encode_to_vec().into())).unwrap() {
         decoder.push(chunk);
         while let Some(bytes) = decoder.next_message().unwrap() {
@@ -409,7 +410,8 @@ fn a_blocked_lite_topic_does_not_delay_999_others() {
             );
         }
     }
-    let (mut delivered, mut blocked) = (BTreeMap::<String, String>::new(), None);
+    let mut delivered = BTreeMap::<String, String>::new();
+    let mut blocked = None;
     while let (Code::Ok, messages) = receive(&host, &push("T")) {
         for system in messages.into_iter().filter_map(|message| message.system_properties) {
             *delivered.entry(system.lite_topic().into()).or_default() += &system.message_id;

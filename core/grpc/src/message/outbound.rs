@@ -34,7 +34,9 @@ pub fn from_record(record: &Record<'_>) -> Message {
         ..SystemProperties::default()
     };
     let mut user_properties = BTreeMap::new();
-    let (mut origin_topic, mut is_transactional, mut is_delayed) = (None, false, false);
+    let mut origin_topic = None;
+    let mut is_transactional = false;
+    let mut is_delayed = false;
     for (name, value) in record.properties() {
         let time = || value.parse().ok().map(|ms| Unix(ms).into());
         match name {
@@ -45,7 +47,10 @@ pub fn from_record(record: &Record<'_>) -> Message {
             properties::LITE_TOPIC => system.lite_topic = Some(value.into()),
             properties::TRAN_MSG => is_transactional = value.eq_ignore_ascii_case("true"),
             properties::RETRY_TOPIC | "DLQ_ORIGIN_TOPIC" => origin_topic = Some(value),
-            properties::TIMER_DELIVER_MS => (is_delayed, system.delivery_timestamp) = (true, time()),
+            properties::TIMER_DELIVER_MS => {
+                is_delayed = true;
+                system.delivery_timestamp = time();
+            }
             properties::TIMER_DELAY_SEC | properties::TIMER_DELAY_MS => is_delayed = true,
             // A remoting retry has a delay level that the producer did not set.
             properties::DELAY => is_delayed |= record.reconsume_times == 0 && value.parse().is_ok_and(|n: i32| n > 0),

@@ -24,7 +24,8 @@ const BODY: u32 = 4;
 
 /// Returns the messages of a request, which are at least one and have the same topic. Fails if any message is invalid.
 pub fn parse_send_request(request: &Bytes, limits: &Limits, now: Unix) -> Result<Vec<Draft>, Status> {
-    let (mut drafts, mut body_bytes) = (Vec::<Draft>::with_capacity(1), 0);
+    let mut drafts = Vec::<Draft>::with_capacity(1);
+    let mut body_bytes = 0;
     let mut rest = &request[..];
     while let Some(encoded) = next_field(&mut rest, MESSAGES)? {
         if drafts.len() == MAX_MESSAGES {

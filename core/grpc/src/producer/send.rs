@@ -86,7 +86,8 @@ async fn prepare_topic(host: &impl Host, drafts: &[Draft]) -> Result<TopicView, 
         return Ok(topic);
     };
     permit()?;
-    let (required, actual) = (required.name(), actual.name());
+    let required = required.name();
+    let actual = actual.name();
     let message = format!(
         "topic [{name}] accepts only {required} messages (message.type), but the message has type {actual}; send it to \
          a topic of that type"
@@ -148,7 +149,8 @@ fn to_send(draft: &Draft, write_queues: u32) -> SendMessage<'_> {
 /// Maps a hash to a bucket with the jump consistent hash of Lamping and Veach. The arithmetic matches Guava's, so a
 /// message group has the same queue as behind Apache's proxy.
 fn consistent_hash(hash: i32, buckets: u32) -> i32 {
-    let (mut state, mut bucket) = (i64::from(hash) as u64, 0);
+    let mut state = i64::from(hash) as u64;
+    let mut bucket = 0;
     loop {
         state = state.wrapping_mul(2_862_933_555_777_941_757).wrapping_add(1);
         let random = f64::from(((state >> 33) as i32).wrapping_add(1)) / f64::from(1_u32 << 31);
@@ -181,7 +183,8 @@ fn entry(message_id: String, offset: u64) -> SendResultEntry {
 fn single_entry(host: &impl Host, draft: Draft, sent: SendResponse) -> SendResultEntry {
     let mut entry = SendResultEntry { recall_handle: sent.recall_handle.into(), ..entry(draft.id, sent.queue_offset) };
     if let (MessageType::Transaction, Positions::One(position)) = (draft.kind, sent.positions) {
-        let (offset, position) = (entry.offset, position.0 as i64);
+        let offset = entry.offset;
+        let position = position.0 as i64;
         entry.transaction_id =
             host.view(|broker| TransactionId { broker: broker.name(), offset, position }.to_string());
     }

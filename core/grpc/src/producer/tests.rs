@@ -207,7 +207,13 @@ fn a_message_group_has_the_same_queue_as_behind_apaches_proxy() {
     let host = TestHost::new();
     for group in ["order-1", "a", "b", "c", "d", "order-2", "云雀"] {
         let id = if group.is_ascii() { group } else { "skylark" };
-        send_one(&host, message("T", id, |system| (system.message_group, system.queue_id) = (Some(group.into()), 1)));
+        send_one(
+            &host,
+            message("T", id, |system| {
+                system.message_group = Some(group.into());
+                system.queue_id = 1;
+            }),
+        );
     }
     let queues = [0, 1, 2, 3].map(|queue| ids(&host, "T", queue).join(" "));
     assert_eq!(queues, ["a b skylark", "d", "c order-2", "order-1"]);

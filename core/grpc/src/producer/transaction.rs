@@ -26,7 +26,8 @@ impl<'a> TransactionId<'a> {
     pub fn parse(text: &'a str) -> Option<Self> {
         let mut parts = text.rsplitn(3, ':');
         let mut number = || parts.next()?.parse().ok().filter(|number| *number >= 0);
-        let (position, offset) = (number()?, number()?);
+        let position = number()?;
+        let offset = number()?;
         Some(Self { broker: parts.next().filter(|name| !name.is_empty())?, offset, position })
     }
 }

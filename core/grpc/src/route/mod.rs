@@ -102,7 +102,8 @@ fn route(
     let mut queues = Vec::new();
     for (shard, broker) in masters(placement, cluster, caller) {
         let count = |bit, count| if shard.perm & bit == 0 { 0 } else { count };
-        let (readable, writable) = (count(READ, shard.read_queues), count(WRITE, shard.write_queues));
+        let readable = count(READ, shard.read_queues);
+        let writable = count(WRITE, shard.write_queues);
         // The Node client uses only queue 0, so that one has every permission that any queue has.
         queues.extend((0..readable.max(writable).max(1)).map(|id| MessageQueue {
             // The Node client omits the namespace in some requests, and clients compare what they get with what they sent.
@@ -143,7 +144,8 @@ fn assignments(
     cluster: &ClusterInfo,
     caller: Caller<'_>,
 ) -> Result<Vec<Assignment>, Status> {
-    let (name, masters) = (crate::proto::name_of(topic), masters(placement, cluster, caller));
+    let name = crate::proto::name_of(topic);
+    let masters = masters(placement, cluster, caller);
     if masters.is_empty() {
         return Err(no_master(name));
     }

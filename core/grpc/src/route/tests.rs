@@ -84,7 +84,8 @@ fn assigned(failover: Failover, members: &[&str], other_broker: Option<&str>) ->
     route.brokers[0].addresses = (0..).zip(members.iter().map(|&address| address.into())).collect();
     let mut brokers = route.brokers.clone();
     brokers.extend(other_broker.into_iter().flat_map(|address| listed(&[("a", 0, address)]).brokers));
-    let (cluster, configured) = (ClusterInfo { brokers, clusters: Vec::new() }, parse_endpoints("mq:80"));
+    let cluster = ClusterInfo { brokers, clusters: Vec::new() };
+    let configured = parse_endpoints("mq:80");
     let caller = Caller { configured: configured.as_ref(), is_forwarded: true, failover, is_raft_node: true };
     let placement = Placement::merge(Some(&route), "b".into(), Some(TOPIC));
     let queue = assignments(None, &placement, &cluster, caller).unwrap().remove(0).message_queue.unwrap();

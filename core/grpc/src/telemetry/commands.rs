@@ -23,7 +23,8 @@ use crate::{Code, Host, Status, message, session};
 /// Handles one remoting request frame that the broker sent to this session. Returns the framed command to write to the
 /// newest stream. A request that does not become a command is answered through [`Host::respond`].
 pub fn on_broker_request(host: &impl Host, mut frame: Vec<u8>) -> Option<Bytes> {
-    let (mut frames, len) = (Frames::new(), frame.len());
+    let mut frames = Frames::new();
+    let len = frame.len();
     frames.split(&mut frame, len).ok()?;
     let frame = frames.get(0, &frame).filter(|frame| !frame.is_response())?;
     let reply = match Request::decode(&frame) {
@@ -104,7 +105,8 @@ pub(super) fn on_verified(host: &impl Host, nonce: &str, status: Option<Status>)
 
 /// Encodes a consumer's running info from the session's state. A gRPC consumer has no assigned queues.
 fn running_info(host: &impl Host, stack_trace: Option<&str>) -> Vec<u8> {
-    let (consumer, mut body) = (host.client(|state| state.consumer.clone()), Vec::new());
+    let consumer = host.client(|state| state.consumer.clone());
+    let mut body = Vec::new();
     json::object(&mut body, |o| {
         if let Some(stack_trace) = stack_trace {
             o.str("jstack", stack_trace);

@@ -51,7 +51,8 @@ pub fn repeat_settings(host: &impl Host) -> Option<Bytes> {
 /// Handles the end of the session's last stream.
 pub fn on_closed(host: &impl Host) {
     let topics = host.client(|state| {
-        (state.has_stream, state.settings_response) = (false, None);
+        state.has_stream = false;
+        state.settings_response = None;
         state.producer_topics.clone()
     });
     session::unregister_producers(host, &topics);

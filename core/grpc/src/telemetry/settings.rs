@@ -67,13 +67,15 @@ fn apply_subscription(
     kind: ClientType,
     subscription: &mut Subscription,
 ) -> Result<GroupView, Status> {
-    let (name, now) = (validate::group(subscription.group.as_ref())?, host.now().wall);
+    let name = validate::group(subscription.group.as_ref())?;
+    let now = host.now().wall;
     check_topic_count(subscription.subscriptions.len())?;
     let mut consumer =
         Consumer { group: name.into(), kind, subscriptions: Vec::new(), is_complete: true, joined_at: now };
     // Start from the known subscriptions, so that an unchanged one keeps its version.
     if let Some(known) = host.client(|state| state.consumer.clone()).filter(|known| known.group == name) {
-        (consumer.subscriptions, consumer.joined_at) = (known.subscriptions, known.joined_at);
+        consumer.subscriptions = known.subscriptions;
+        consumer.joined_at = known.joined_at;
         let entries = &subscription.subscriptions;
         consumer.subscriptions.retain(|known| entries.iter().any(|entry| name_of(entry.topic.as_ref()) == known.topic));
     }
@@ -110,7 +112,8 @@ fn retry_policy(group: &GroupView, (language, version): (Language, Option<[u32; 
         // the smallest multiplier that reaches its longest delay in as many steps.
         GroupPolicy::Customized(delays) if is_node => {
             let first = delays.iter().copied().find(|ms| *ms > 0).unwrap_or(0);
-            let (max, steps) = (delays.iter().copied().max().unwrap_or(0), delays.len().saturating_sub(1) as u32);
+            let max = delays.iter().copied().max().unwrap_or(0);
+            let steps = delays.len().saturating_sub(1) as u32;
             let multiplier = (1..10u64).find(|factor| first.saturating_mul(factor.saturating_pow(steps)) >= max);
             scaled(first, max, multiplier.unwrap_or(10))
         }
@@ -123,7 +126,8 @@ fn retry_policy(group: &GroupView, (language, version): (Language, Option<[u32; 
 
 fn exponential(initial_ms: u64, max_ms: u64, multiplier: u64) -> Strategy {
     let multiplier = u16::try_from(multiplier).unwrap_or(u16::MAX).into();
-    let (initial, max) = (Some(duration(initial_ms)), Some(duration(max_ms)));
+    let initial = Some(duration(initial_ms));
+    let max = Some(duration(max_ms));
     Strategy::ExponentialBackoff(ExponentialBackoff { initial, max, multiplier })
 }
 

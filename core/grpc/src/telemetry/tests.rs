@@ -80,7 +80,8 @@ fn connections(host: &TestHost) -> String {
 fn consumer_settings_reflect_the_group() {
     let host = TestHost::new();
     configure_group(&host, |group| {
-        (group.orderly, group.retry_max) = (true, 2);
+        group.orderly = true;
+        group.retry_max = 2;
         group.retry_policy = r#"{"customizedRetryPolicy":{"next":[100,2500]}}"#.into();
     });
     let settings = exchange(&host, java_consumer());
@@ -158,7 +159,8 @@ fn a_consumer_is_listed_with_its_language_until_it_terminates() {
 fn consumers_without_settings_register_without_a_subscription_conflict() {
     let mut first = TestHost::new();
     first.metadata.language = "GO".into();
-    let (second, third) = (first.connect(), first.connect());
+    let second = first.connect();
+    let third = first.connect();
     for (host, topic) in [(&first, "T"), (&second, "U")] {
         host.add_topic(topic, 1, "");
         assert_eq!(receive(host, &simple(topic)).0, Code::MessageNotFound);

@@ -45,7 +45,8 @@ pub fn check_grpc(data: &[u8]) {
 
 /// Returns the messages in a stream that arrives in chunks of `size` bytes, and the result of the stream.
 pub fn split(data: &[u8], size: usize) -> (Vec<Bytes>, Result<(), GrpcError>) {
-    let (mut decoder, mut messages) = (frame::Decoder::new(1024), Vec::new());
+    let mut decoder = frame::Decoder::new(1024);
+    let mut messages = Vec::new();
     let result = data.chunks(size).try_for_each(|chunk| {
         decoder.push(Bytes::copy_from_slice(chunk));
         while let Some(message) = decoder.next_message()? {
@@ -71,8 +72,8 @@ fn check_send(request: &Bytes) {
     assert_eq!(sent.len(), drafts.len());
     for (mut sent, draft) in sent.into_iter().zip(drafts) {
         let mut received = deliver(&draft.topic, 0, &draft.properties, &draft.body);
-        let (before, after) =
-            (sent.system_properties.unwrap_or_default(), received.system_properties.unwrap_or_default());
+        let before = sent.system_properties.unwrap_or_default();
+        let after = received.system_properties.unwrap_or_default();
         assert_eq!((before.message_id.as_str(), before.tag()), (after.message_id.as_str(), after.tag()));
         assert_eq!((before.message_group(), before.lite_topic()), (after.message_group(), after.lite_topic()));
         assert_eq!((before.priority, draft.kind), (after.priority, after.message_type()));

@@ -54,7 +54,8 @@ pub fn permit(host: &impl Host, topic: &str, group: &str) -> Result<(), ApiError
 /// Checks the caller's permissions, and that this broker can serve the request.
 pub async fn admit(host: &impl Host, target: &Target, params: &WorkParams) -> Result<(), ApiError> {
     permit(host, &target.topic, &params.group)?;
-    let (local, required) = (LocalState::of(host, &target.topic), params.required_broker());
+    let local = LocalState::of(host, &target.topic);
+    let required = params.required_broker();
     if !local.is_master || required != Some(&host.shared().name) {
         place(host, target, Access::Read(required), local, ROUTE_TTL).await?;
     }
@@ -85,13 +86,16 @@ pub async fn receive<H: Host>(
             "group [{group}] is a lite group, which HTTP cannot consume; use another group"
         )));
     }
-    let (invisible_ms, client, tags) =
-        (params.lease_within(max_ms)?, host.addrs().peer.to_string(), options.tags.join("||"));
-    let (expression_type, expression) = (Some("TAG"), Some(if tags.is_empty() { "*" } else { &tags }));
+    let invisible_ms = params.lease_within(max_ms)?;
+    let client = host.addrs().peer.to_string();
+    let tags = options.tags.join("||");
+    let expression_type = Some("TAG");
+    let expression = Some(if tags.is_empty() { "*" } else { &tags });
     let poll_ms = host.caller().remaining_ms(host.now().wall).min(options.wait_ms as u64) as i64;
     let request = match options.max as i32 {
         0 => {
-            let (queue, order) = (QueueRef { topic, queue_id: -1 }, settings.orderly);
+            let queue = QueueRef { topic, queue_id: -1 };
+            let order = settings.orderly;
             Request::Pop(Pop::Notification { group, queue, poll_ms, order, attempt: None, expression_type, expression })
         }
         max => Request::Delivery(Delivery::Receive {
@@ -113,7 +117,8 @@ pub async fn receive<H: Host>(
         Reply::Delivered(delivered) if !delivered.messages.is_empty() => delivered,
         _ => return Ok(no_messages(Vec::new()).map(Body::Full)),
     };
-    let ((chunks, body), count) = (mpsc::channel(1), delivered.messages.len().to_string());
+    let (chunks, body) = mpsc::channel(1);
+    let count = delivered.messages.len().to_string();
     let writer = EventWriter::new(host.clone(), chunks.clone());
     let batch = Batch { writer, topic: topic.into(), group: group.into(), lease_ms: invisible_ms, delivered };
     let body = Body::Stream(body, Task { chunks, source: Source::Batch(Box::new(batch)) });
@@ -127,7 +132,8 @@ async fn long_poll<H: Host>(
     group: &str,
     request: Request<'_>,
 ) -> Result<Reply<LogSlice<H>>, ApiError> {
-    let (mut changes, mut session) = (host.shared().changes.subscribe(), host.session());
+    let mut changes = host.shared().changes.subscribe();
+    let mut session = host.session();
     if *changes.borrow() {
         return Err(ApiError::shutting_down());
     }
@@ -158,8 +164,9 @@ async fn settle(
     handle: Handle<'_>,
     outcome: &Outcome,
 ) -> Result<Value, ApiError> {
-    let (group, now, max_ms) =
-        (params.group.as_str(), host.now().wall, host.read(|broker| broker.limits().max_delay_ms));
+    let group = params.group.as_str();
+    let now = host.now().wall;
+    let max_ms = host.read(|broker| broker.limits().max_delay_ms);
     let mut result = json!({});
     let report;
     let request = match outcome {
@@ -213,7 +220,8 @@ pub(crate) struct Batch<H: Host> {
 impl<H: Host> Batch<H> {
     pub(crate) async fn write(self) {
         let Self { mut writer, topic, group, lease_ms, delivered } = self;
-        let (broker, mut start) = (writer.host.shared().name.clone(), "{");
+        let broker = writer.host.shared().name.clone();
+        let mut start = "{";
         writer.start_batch(delivered.slices.iter().map(|slice| slice.as_ref().len()).sum()).await;
         writer.append(b"{\"messages\":[").await;
         for (message, slice) in delivered.messages.iter().zip(&delivered.slices) {

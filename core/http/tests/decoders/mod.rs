@@ -21,7 +21,8 @@ use skylark_http::work::{Action, Receipt, WorkParams};
 /// handle, and as another broker's event.
 pub fn check_http(data: &[u8]) {
     let mut lines = data.splitn(2, |byte| *byte == b'\n');
-    let (url, rest) = ([b"/topics/", lines.next().unwrap_or_default()].concat(), lines.next().unwrap_or_default());
+    let url = [b"/topics/", lines.next().unwrap_or_default()].concat();
+    let rest = lines.next().unwrap_or_default();
     for method in ["GET", "POST"] {
         for header in ["authorization", "content-type", "idempotency-key", "last-event-id"] {
             let Ok(request) = Request::builder().method(method).uri(&*url).header(header, rest).body(()) else {

@@ -158,9 +158,11 @@ mod tests {
             dead_lettered: 2,
             lost: 1,
         };
-        let (source, destination) = ("a/b".into(), "a/b".into());
+        let source = "a/b".into();
+        let destination = "a/b".into();
         let lite = BridgedTopic { direction: Direction::In, source, destination, ..BridgedTopic::default() };
-        let (name, remote) = ("shop-17".into(), "wss://mq.example.org/ws".into());
+        let name = "shop-17".into();
+        let remote = "wss://mq.example.org/ws".into();
         let status = BridgeStatus { name, remote, topics: vec![orders, lite] };
         assert_eq!(String::from_utf8_lossy(&status.encode()), GOLDEN);
         assert_eq!(BridgeStatus::decode(GOLDEN.as_bytes()), Ok(status));

@@ -169,7 +169,8 @@ mod tests {
         let body = encode_connections([connection.clone()]);
         assert_eq!(text(&body), alloc::format!("{row}}}"));
 
-        let (members, subscriptions) = (["c".into(), "d".into()], ["T: *".into(), "T: a".into()]);
+        let members = ["c".into(), "d".into()];
+        let subscriptions = ["T: *".into(), "T: a".into()];
         let conflict = Some((&members, &subscriptions));
         let group = ConsumerConnections { from: "F", consume_type: "P", broadcast: true, conflict };
         let subscription = Subscription { topic: "T".into(), expression: "*".into(), ..Subscription::default() };

@@ -94,7 +94,9 @@ mod tests {
     #[test]
     fn golden_bodies_are_encoded_and_decoded() {
         let marker = LaneEntry { index: 8, position: "p".into(), ..LaneEntry::default() };
-        let (key, msg_id, recall_handle) = ("K".into(), "ID".into(), "H".into());
+        let key = "K".into();
+        let msg_id = "ID".into();
+        let recall_handle = "H".into();
         let message =
             LaneEntry { index: 7, queue_id: Some(0), key, queue_offset: 5, msg_id, recall_handle, ..marker.clone() };
         let state = LaneState { start: 2, end: 9, exists: true, last: Some(marker), displaced: Some("w".into()) };

@@ -177,7 +177,9 @@ pub struct Route {
 
 impl Route {
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
-        let (mut route, mut home, mut replaced) = (TopicRoute::decode(body)?, String::new(), String::new());
+        let mut route = TopicRoute::decode(body)?;
+        let mut home = String::new();
+        let mut replaced = String::new();
         Reader::new(body).object(|r, key| match &*key {
             ABSENT_KEY => read_absent(r, &mut route),
             KEY_QUEUES_KEY => r.string().map(|queues| route.order_conf = Some(queues)),

@@ -46,9 +46,12 @@ pub fn encode_acks(acks: &[BatchAck]) -> Vec<u8> {
 /// Decodes the body of `BATCH_ACK_MESSAGE`: `{"acks":[..]}`. Accepts both short and long keys.
 pub fn acks(bytes: &[u8]) -> Result<Vec<BatchAck>, WireError> {
     read_member(bytes, "acks", |r| {
-        let (mut acks, mut count) = (Vec::new(), 0);
+        let mut acks = Vec::new();
+        let mut count = 0;
         r.list(|r| {
-            let (mut ack, mut start, mut bits) = (BatchAck::default(), 0, Vec::new());
+            let mut ack = BatchAck::default();
+            let mut start = 0;
+            let mut bits = Vec::new();
             r.object(|r, key| {
                 match &*key {
                     "c" | "consumerGroup" => ack.group = r.string()?,

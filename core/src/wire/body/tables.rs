@@ -105,7 +105,9 @@ impl SavedInFlight {
     fn read(key: &str, r: &mut Reader<'_>) -> Result<Self, WireError> {
         let malformed = |item| WireError::Malformed { item, at: 0 };
         let mut names = key.split('@');
-        let (topic, group, queue) = (names.next(), names.next(), names.next().and_then(|queue| queue.parse().ok()));
+        let topic = names.next();
+        let group = names.next();
+        let queue = names.next().and_then(|queue| queue.parse().ok());
         let (Some(topic), Some(group), Some(queue)) = (topic, group, queue) else {
             return Err(malformed("in-flight queue key"));
         };
@@ -118,8 +120,11 @@ impl SavedInFlight {
                     for range in r.text()?.split_terminator(';') {
                         let mut numbers = range.split(' ').map_while(|number| number.parse::<i64>().ok());
                         let mut number = || numbers.next().ok_or(malformed("in-flight range"));
-                        let (first, count, popped_at) = (number()?.max(0), number()?, Unix(number()?));
-                        let (visible_at, redeliveries) = (number()?, i32::try_from(number()?).unwrap_or(0));
+                        let first = number()?.max(0);
+                        let count = number()?;
+                        let popped_at = Unix(number()?);
+                        let visible_at = number()?;
+                        let redeliveries = i32::try_from(number()?).unwrap_or(0);
                         // The size of the input bounds the number of ranges.
                         saved.ranges.push(InFlightRange { first, count, popped_at, visible_at, redeliveries });
                     }
@@ -199,7 +204,8 @@ impl OffsetTable {
 
     /// Like [`Self::merge`], for the contents of the files. Returns `None` if `offsets` stays as it is.
     pub fn merge_files(offsets: &[u8], recent: &[u8]) -> Option<Vec<u8>> {
-        let (recent, mut table) = (Self::decode(recent).ok()?, Self::decode(offsets).ok()?);
+        let recent = Self::decode(recent).ok()?;
+        let mut table = Self::decode(offsets).ok()?;
         table.merge(recent).then(|| table.to_file())
     }
 

@@ -31,7 +31,8 @@ impl<T: Value> Value for Vec<(MessageQueue, T)> {
         let mut table = Vec::new();
         if r.at_list() {
             r.list(|r| {
-                let (mut queue, mut found) = (None, None);
+                let mut queue = None;
+                let mut found = None;
                 r.list(|r| {
                     if queue.is_none() {
                         queue = Some(MessageQueue::read(r)?);
@@ -175,7 +176,8 @@ impl TopicConfigTable {
 
     /// Like [`Self::merge`], for the contents of the files. Returns `None` if `topics` stays as it is.
     pub fn merge_files(topics: &[u8], recent: &[u8]) -> Option<Vec<u8>> {
-        let (recent, mut table) = (Self::decode(recent).ok()?, Self::decode(topics).ok()?);
+        let recent = Self::decode(recent).ok()?;
+        let mut table = Self::decode(topics).ok()?;
         table.merge(recent).then(|| table.to_file())
     }
 

@@ -61,7 +61,8 @@ fn large_write_is_not_copied() {
 fn small_writes_are_merged_even_while_referenced() {
     for referenced in [false, true] {
         let mut chunks = Chunks::new(u64::MAX);
-        let (mut at, mut slices) = (LogPos(0), vec![]);
+        let mut at = LogPos(0);
+        let mut slices = vec![];
         // `storage` simulates a storage backend. It applies only the puts and deletes that `Chunks::write` returns.
         let mut storage = OrdMap::new();
         for n in 0..100_000_u64 {
@@ -92,7 +93,8 @@ fn small_writes_are_merged_even_while_referenced() {
 fn evicted_chunks_reload_and_referenced_chunks_stay() {
     let mut log = CommitLog::new(1 << 30, LogPos(0));
     let mut chunks = Chunks::new(100 << 10);
-    let (mut storage, mut positions) = (OrdMap::new(), Vec::new());
+    let mut storage = OrdMap::new();
+    let mut positions = Vec::new();
     let mut reference = None;
     for _ in 0..20 {
         let (at, mut batch_positions, bytes) = records(&mut log, 20, 1000);
@@ -188,7 +190,8 @@ fn header_round_trips_and_detects_corruption() {
 
 #[test]
 fn a_chunk_larger_than_the_budget_stays_until_the_next_one_is_added() {
-    let (mut chunks, second) = (Chunks::new(LARGE_WRITE as u64), LogPos(2 * LARGE_WRITE as u64));
+    let mut chunks = Chunks::new(LARGE_WRITE as u64);
+    let second = LogPos(2 * LARGE_WRITE as u64);
     let (edit, _) = chunks.write(LogPos(0), vec![1; 2 * LARGE_WRITE]);
     assert!(chunks.chunk(edit.put).is_some(), "the backend has yet to save it");
     chunks.write(second, vec![2; 2 * LARGE_WRITE]);

@@ -35,7 +35,9 @@ pub(super) fn seeks_find_old_entries(backend: &mut impl Backend) {
     let entry = |n: u64| LightEntry { unit: CqUnit { at: LogPos(n * 91), size: 91, tags: 3 }, stored: Unix(n as i64) };
     let mut queues = LightQueues::new(SEGMENT, LogPos(0), true);
     for n in 0..9000 {
-        let (name, offset, entry) = (NAMES[n as usize % 3], format!("{}", n / 3), entry(n));
+        let name = NAMES[n as usize % 3];
+        let offset = format!("{}", n / 3);
+        let entry = entry(n);
         let text = properties::encode([(properties::MULTI_DISPATCH, name), (properties::MULTI_QUEUE_OFFSET, &offset)]);
         queues.reserve(entry.unit.at, "T", &[&text]);
         queues.dispatch(entry.unit, entry.stored);

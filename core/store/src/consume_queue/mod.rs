@@ -93,7 +93,8 @@ impl CqUnit {
     pub fn decode(bytes: &[u8; UNIT]) -> Option<Self> {
         let (at, rest) = bytes.split_first_chunk::<8>()?;
         let (size, tags) = rest.split_first_chunk::<4>()?;
-        let (at, size) = (i64::from_be_bytes(*at), i32::from_be_bytes(*size));
+        let at = i64::from_be_bytes(*at);
+        let size = i32::from_be_bytes(*size);
         let unit = Self { at: LogPos(at as u64), size: size as u32, tags: i64::from_be_bytes(*tags.first_chunk()?) };
         match (at, size) {
             (0, i32::MAX) => Some(Self::GAP),
@@ -237,7 +238,8 @@ impl ConsumeQueues {
         }
         let key = TopicKey(self.topics.len() as u32);
         self.names.insert(name.into(), key);
-        let (name_hash, key_prefix) = (checksums::hash_topic(name), keys::prefix(name));
+        let name_hash = checksums::hash_topic(name);
+        let key_prefix = keys::prefix(name);
         self.topics.push(Topic { name: name.into(), name_hash, key_prefix, queues: Vec::new() });
         key
     }
@@ -400,7 +402,8 @@ impl ConsumeQueues {
             queue.min = offset;
         }
         if queue.recent.is_empty() {
-            (queue.recent_from, queue.saved) = (offset, offset);
+            queue.recent_from = offset;
+            queue.saved = offset;
             if offset / PAGE != max / PAGE {
                 queue.open_crc = 0;
             }
@@ -540,7 +543,8 @@ impl ConsumeQueues {
     /// with the range of offsets to search for its new minimum. [`ConsumeQueues::trim`] applies the result of that
     /// search.
     pub fn plan_trim(&self, log_start: LogPos) -> (Vec<(TopicKey, u32)>, Vec<QueueToTrim>) {
-        let (mut names, mut plans) = (Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut plans = Vec::new();
         for (index, topic) in self.topics.iter().enumerate() {
             for (id, queue) in topic.queues.iter().enumerate().filter(|(_, queue)| queue.max() > 0) {
                 let is_retained = |unit: &CqUnit| unit.size > 0 && unit.at >= log_start;
@@ -624,7 +628,8 @@ impl ConsumeQueues {
             for unit in queue.recent.range(skip..) {
                 bytes.extend_from_slice(&unit.encode());
             }
-            let (from, end) = (queue.saved, queue.max());
+            let from = queue.saved;
+            let end = queue.max();
             let topic = self.topic_name(key).into();
             let full = self.full_pages.range((key, queue_id, 0)..(key, queue_id, end / PAGE));
             let checksums = full.map(|((_, _, page), crc)| (*page, *crc)).collect();

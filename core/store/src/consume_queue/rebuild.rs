@@ -120,7 +120,8 @@ pub fn walk_log<E>(
     read: &mut impl FnMut(LogPos, &mut [u8]) -> Result<(), E>,
     mut visit: impl FnMut(&Record<'_>) -> bool,
 ) {
-    let (mut pos, mut read_len) = (range.start, WINDOW);
+    let mut pos = range.start;
+    let mut read_len = WINDOW;
     let mut bytes = vec![];
     while pos < range.end {
         let rest = |pos: LogPos| segment - pos.0 % segment;

@@ -178,7 +178,8 @@ impl Files {
 fn page_checksums_always_match_the_file() {
     // This test covers guarantee STO-2.
     for (start, gap, step) in [(0, 0, 100), (0, 3, 511), (700, 0, 512), (5, 600, 700), (1023, 2, 1), (0, 0, 5000)] {
-        let (mut queues, mut files) = (ConsumeQueues::new(true), Files::default());
+        let mut queues = ConsumeQueues::new(true);
+        let mut files = Files::default();
         let topic = queues.intern("T");
         let mut next = start;
         for round in 0..(5000 / step + 5).min(600) {

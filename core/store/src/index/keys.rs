@@ -46,7 +46,8 @@ fn for_each_key<'a>(flags: i32, properties: &SystemProperties<'a>, mut each: imp
 
 /// Returns whether `record` is in `topic` and has `key`. If `unique` is set, only `UNIQ_KEY` is compared.
 pub fn matches(record: &Record<'_>, topic: &str, key: &str, unique: bool) -> bool {
-    let (properties, mut found) = (SystemProperties::parse(record.properties), false);
+    let properties = SystemProperties::parse(record.properties);
+    let mut found = false;
     for_each_key(record.sys_flag, &properties, |other, is_unique| found |= other == key && (is_unique || !unique));
     found && record.topic == topic
 }
@@ -113,6 +114,6 @@ pub fn add(
     out: &mut Vec<IndexKey>,
 ) {
     for_each_key(flags, properties, |key, _| {
-        out.push(IndexKey { hash: finish(extend_java_hash(prefix, key)), at, stored })
+        out.push(IndexKey { hash: finish(extend_java_hash(prefix, key)), at, stored });
     });
 }

@@ -303,7 +303,8 @@ impl<B: RandomAccess> IndexFile<B> {
             self.bytes.read(at, &mut slot_bytes)?;
             let words = slot_bytes.as_chunks_mut::<SLOT>().0;
             for o in nearby {
-                let (slot, n) = ((*o >> 32) - first, *o as u32);
+                let slot = (*o >> 32) - first;
+                let n = *o as u32;
                 let word = &mut words[slot as usize];
                 let newest = u32::from_be_bytes(*word);
                 // A hash slot holds the number of its newest entry. As in the Java broker, treat the slot as empty if
@@ -315,7 +316,8 @@ impl<B: RandomAccess> IndexFile<B> {
             }
             self.bytes.write(at, &slot_bytes)?;
         }
-        let (mut entries, mut crc) = (slot_bytes, crc32fast::Hasher::new_with_initial(self.verified.crc));
+        let mut entries = slot_bytes;
+        let mut crc = crc32fast::Hasher::new_with_initial(self.verified.crc);
         for (keys, prev) in keys.chunks(WRITE_BATCH).zip(prev.chunks(WRITE_BATCH)) {
             entries.clear();
             for (key, prev) in keys.iter().zip(prev) {
@@ -328,7 +330,8 @@ impl<B: RandomAccess> IndexFile<B> {
                 // Java broker, the first entry's own `seconds` is relative to the previous file's end time instead.
                 header.end = header.end.max(key.stored);
                 if header.count == 1 && entries.is_empty() {
-                    (header.start, header.first) = (if seconds < 0 { header.end } else { key.stored }, key.at);
+                    header.start = if seconds < 0 { header.end } else { key.stored };
+                    header.first = key.at;
                 }
                 Entry { hash: key.hash, at: key.at.0, seconds, prev: *prev }.encode(&mut entries);
             }
@@ -359,7 +362,8 @@ impl<B: RandomAccess> IndexFile<B> {
                 let mut bytes = [0; ENTRY];
                 self.bytes.read(self.layout.entry_offset(number), &mut bytes)?;
                 let entry = Entry::decode(&bytes);
-                let (at, seconds) = (LogPos(entry.at), entry.seconds);
+                let at = LogPos(entry.at);
+                let seconds = entry.seconds;
                 let invalid = entry.prev >= number || at < first || at > last;
                 if invalid || entry.hash % self.layout.slots != slot_index {
                     return Ok(SearchEnd::Corrupt);
@@ -414,7 +418,8 @@ impl<B: RandomAccess> IndexFile<B> {
             self.bytes.write(slot(0) + n * MAX_SLOT_IO, chunk)?;
         }
         self.bytes.write(0, &header.encode())?;
-        (self.header, self.verified) = (header, verified);
+        self.header = header;
+        self.verified = verified;
         Ok(true)
     }
 
@@ -439,7 +444,10 @@ impl<B: RandomAccess> IndexFile<B> {
         verified: EntryChecksum,
     ) -> Result<Option<Vec<[u8; SLOT]>>, B::Error> {
         let mut slots = vec![[0; SLOT]; self.layout.slots as usize];
-        let (mut crc, mut number, mut used, mut last) = (crc32fast::Hasher::new(), 1, 0, 0);
+        let mut crc = crc32fast::Hasher::new();
+        let mut number = 1;
+        let mut used = 0;
+        let mut last = 0;
         let mut chunk = Vec::new();
         while number < header.count {
             chunk.resize(SCAN_BYTES.min((header.count - number) as usize * ENTRY), 0);
@@ -486,7 +494,8 @@ impl IndexResult {
     pub fn decode(bytes: &[u8]) -> Self {
         let mut longs = bytes.as_chunks::<8>().0.iter().map(|long| u64::from_be_bytes(*long));
         let mut next = || longs.next().unwrap_or(0);
-        let (indexed_end, last) = (LogPos(next()), (Unix(next() as i64), LogPos(next())));
+        let indexed_end = LogPos(next());
+        let last = (Unix(next() as i64), LogPos(next()));
         let mut positions: Vec<LogPos> = longs.map(LogPos).collect();
         sort(&mut positions);
         positions.dedup();

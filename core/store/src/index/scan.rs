@@ -32,11 +32,13 @@ impl<'a> KeyScan<'a> {
     /// Scans one chunk of complete records that starts at log position `at`. Chunks must be passed newest first.
     /// Returns whether the lookup needs another chunk.
     pub fn scan_chunk(&mut self, at: LogPos, records: &[u8]) -> bool {
-        let (older, mut last) = (self.result.positions.len(), (Unix(0), LogPos(0)));
+        let older = self.result.positions.len();
+        let mut last = (Unix(0), LogPos(0));
         // Pass `u64::MAX` because the segment size is unknown here. The scan then treats the padding at the end of a
         // segment as invalid bytes and skips it.
         keys::scan_records(records, at, u64::MAX, true, |record| {
-            (self.scanned, last) = (self.scanned + 1, (record.stored_at, record.position));
+            self.scanned += 1;
+            last = (record.stored_at, record.position);
             if self.stored.contains(&record.stored_at) && keys::matches(record, self.topic, self.key, false) {
                 self.result.positions.push(record.position);
             }

@@ -174,9 +174,12 @@ impl Kept {
             self.corrupt.insert(id, corruption.unwrap_or_default());
         }
         self.last_number += 1;
-        let (number, mut queues, mut slot) = (self.last_number, Vec::new(), 0_u32);
+        let number = self.last_number;
+        let mut queues = Vec::new();
+        let mut slot = 0_u32;
         for run in &header.runs {
-            let (first, count) = (run.offsets.start, (run.offsets.end - run.offsets.start) as u32);
+            let first = run.offsets.start;
+            let count = (run.offsets.end - run.offsets.start) as u32;
             let queue = self.queues.intern(&run.queue);
             put_all(&mut queues, &[queue as u64]);
             let queue = &mut self.queues.slots[queue];
@@ -187,7 +190,9 @@ impl Kept {
             changed.extend(queue.is_ordinary().then(|| queue.name.clone()));
             slot = slot.saturating_add(count);
         }
-        let (topic, index, queues) = (header.topic.clone(), header.index.clone(), queues.into());
+        let topic = header.topic.clone();
+        let index = header.index.clone();
+        let queues = queues.into();
         let part = Arc::new(Part { id, topic, oldest: header.oldest, newest: header.newest, index, number, queues });
         self.disk_bytes += id.disk_bytes();
         self.digest = self.digest.wrapping_add(digest_term(id));

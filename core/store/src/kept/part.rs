@@ -72,12 +72,17 @@ impl Header {
     pub fn decode(start: &[u8]) -> Option<Self> {
         let len = Self::encoded_len(start);
         let fields = &mut Fields(strip_checksum(start.get(4..len)?)?);
-        let (topic, oldest, newest) = (text(fields)?, time(fields)?, time(fields)?);
-        let (index, mut runs) = (len..len + fields.number()?.min(MAX_PART_BYTES.into()) as usize, Vec::new());
+        let topic = text(fields)?;
+        let oldest = time(fields)?;
+        let newest = time(fields)?;
+        let index = len..len + fields.number()?.min(MAX_PART_BYTES.into()) as usize;
+        let mut runs = Vec::new();
         while !fields.0.is_empty() {
-            let (queue, first) = (text(fields)?, fields.offset()?);
+            let queue = text(fields)?;
+            let first = fields.offset()?;
             let offsets = first..first + fields.number().filter(|count| (1..=MAX_RECORDS as u64).contains(count))?;
-            let (is_first, last_at) = (fields.number()? == 1, LogPos(fields.number()?));
+            let is_first = fields.number()? == 1;
+            let last_at = LogPos(fields.number()?);
             runs.push(Run { queue, offsets, is_first, last_at, last_stored: time(fields)? });
         }
         Some(Self { topic, oldest, newest, index, runs, is_corrupt: false })
@@ -184,10 +189,14 @@ impl Builder {
     }
 
     fn add_offset(&mut self, queue: String, offset: QueueOffset, is_first: bool, record: &Record<'_>) {
-        let (number, last_at, last_stored) = (self.entries.len() as u64, record.position, record.stored_at);
+        let number = self.entries.len() as u64;
+        let last_at = record.position;
+        let last_stored = record.stored_at;
         match self.last_runs.get(&queue).map(|index| &mut self.runs[*index]) {
             Some((run, numbers)) if run.offsets.end == offset && !is_first => {
-                (run.offsets.end, run.last_at, run.last_stored) = (offset.saturating_add(1), last_at, last_stored);
+                run.offsets.end = offset.saturating_add(1);
+                run.last_at = last_at;
+                run.last_stored = last_stored;
                 numbers.push(number);
             }
             _ => {
@@ -202,13 +211,16 @@ impl Builder {
 
     /// Encodes the part, unless it has no record.
     pub fn finish(self, topic: &str) -> Option<(PartId, Vec<u8>)> {
-        let (from, to) = (self.entries.first()?.unit.at, self.entries.last()?.unit.end());
-        let (mut header, mut index) = (Vec::new(), Vec::new());
+        let from = self.entries.first()?.unit.at;
+        let to = self.entries.last()?.unit.end();
+        let mut header = Vec::new();
+        let mut index = Vec::new();
         put_entries(&mut index, (LogPos(0), Unix(0)), &self.entries);
         put_all(&mut index, &[self.runs.iter().map(|(_, numbers)| numbers.len() as u64).sum()]);
         self.runs.iter().for_each(|(_, numbers)| put_all(&mut index, numbers));
         index.extend_from_slice(&self.keys);
-        let (index, times) = (append_checksum(index), || self.entries.iter().map(|entry| entry.stored.0));
+        let index = append_checksum(index);
+        let times = || self.entries.iter().map(|entry| entry.stored.0);
         put_text(&mut header, topic);
         put_all(&mut header, &[times().min()? as u64, times().max()? as u64, index.len() as u64]);
         for (run, numbers) in &self.runs {
@@ -249,7 +261,9 @@ pub fn before(id: PartId, end: LogPos, bytes: Vec<u8>) -> Option<(PartId, Vec<u8
 
 /// Builds a part again from its valid records.
 pub fn rebuild(id: PartId, mut bytes: &[u8]) -> Option<(PartId, Vec<u8>)> {
-    let (mut builder, mut topic, mut next) = (Builder::default(), None, id.from);
+    let mut builder = Builder::default();
+    let mut topic = None;
+    let mut next = id.from;
     while !bytes.is_empty() {
         let Some(record) = valid_record(bytes).filter(|record| (next..id.to).contains(&record.position)) else {
             bytes = &bytes[1..];
@@ -261,7 +275,8 @@ pub fn rebuild(id: PartId, mut bytes: &[u8]) -> Option<(PartId, Vec<u8>)> {
                 _ => record.topic.into(),
             });
         builder.add(topic, &record);
-        (next, bytes) = (record.position.plus(1), &bytes[record.size()..]);
+        next = record.position.plus(1);
+        bytes = &bytes[record.size()..];
     }
     builder.finish(&topic?)
 }

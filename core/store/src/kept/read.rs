@@ -116,9 +116,11 @@ impl Kept {
     /// Caches the result of a load. If the part was rebuilt or is intact again, returns its new header, which the caller
     /// must insert before it calls this method again.
     pub(crate) fn on_loaded(&mut self, load: KeptLoad, bytes: &[u8]) -> Option<Header> {
-        let (id, mut rebuilt) = (load.part, None);
+        let id = load.part;
+        let mut rebuilt = None;
         let part = self.parts.get(&id).filter(|_| !matches!(load.purpose, Purpose::Transfer(_)))?;
-        let (first_record, mut is_corrupt) = (part.index.end, false);
+        let first_record = part.index.end;
+        let mut is_corrupt = false;
         match load.purpose {
             Purpose::Key(hash) if bytes.is_empty() => {
                 self.cache.absent_key = Some((hash, id));
@@ -207,7 +209,8 @@ impl Kept {
     }
 
     fn entries_of(&self, span: Span, from: QueueOffset) -> Result<impl Iterator<Item = LightEntry>, CacheMiss> {
-        let (index, slot) = (self.index(self.part_of(&span), Purpose::Index(None))?, span.slot as usize);
+        let index = self.index(self.part_of(&span), Purpose::Index(None))?;
+        let slot = span.slot as usize;
         Ok((slot + (from - span.first) as usize..slot + span.count as usize).map(|slot| {
             let entry = index.slots.get(slot).and_then(|number| index.entries.get(*number as usize));
             entry.copied().unwrap_or(LightEntry { unit: CqUnit::GAP, stored: Unix(0) })
@@ -252,7 +255,8 @@ impl Kept {
         stored: &RangeInclusive<Unix>,
         before: &mut LogPos,
     ) -> Result<Option<LogPos>, CacheMiss> {
-        let (hash, topic_hash) = (keys::hash(topic, key), part::hash_topic(topic));
+        let hash = keys::hash(topic, key);
+        let topic_hash = part::hash_topic(topic);
         let last = self.ending_in(topic_hash, *before..LogPos(u64::MAX)).take(MAX_NESTED).last();
         let parts = self.ending_in(topic_hash, LogPos(0)..last.map_or(*before, |part| part.id.to.plus(1)));
         for part in parts.rev().filter(|part| part.topic == topic) {

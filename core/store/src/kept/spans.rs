@@ -53,13 +53,17 @@ impl SpanBlock {
         let count = u64::from(span.count) << 1 | u64::from(gap != 0);
         let numbers = [count, span.slot.into(), zigzag(span.part.wrapping_sub(self.part)), gap];
         put_all(&mut self.bytes, &numbers[..3 + usize::from(gap != 0)]);
-        (self.end, self.part) = (span.end(), span.part);
+        self.end = span.end();
+        self.part = span.part;
     }
 
     fn iter(&self) -> impl Iterator<Item = Span> {
-        let (mut fields, mut end, mut part) = (Fields(&self.bytes), 0_u64, 0_u64);
+        let mut fields = Fields(&self.bytes);
+        let mut end = 0_u64;
+        let mut part = 0_u64;
         core::iter::from_fn(move || {
-            let (count, slot) = (fields.number()?, fields.number()? as u32);
+            let count = fields.number()?;
+            let slot = fields.number()? as u32;
             let step = fields.number()?;
             part = part.wrapping_add(step >> 1 ^ (step & 1).wrapping_neg());
             let first = end.wrapping_add(if count & 1 == 1 { fields.number()? } else { 0 });

@@ -67,7 +67,8 @@ proptest! {
         steps in prop::collection::vec((0..4_u8, 0..3000_u64, 1..200_u32, any::<u32>()), 0..300),
         is_ascending: bool,
     ) {
-        let (mut spans, mut list) = (spans::Spans::default(), Vec::<Span>::new());
+        let mut spans = spans::Spans::default();
+        let mut list = Vec::<Span>::new();
         for (number, (kind, first, count, slot)) in (0_u64..).zip(steps) {
             if kind == 0 && !list.is_empty() {
                 spans.remove(list.remove(first as usize % list.len()).part);

@@ -59,7 +59,9 @@ impl<'a> Transfer<'a> {
         Some(match (fields.number()?, fields.number()?) {
             (0, digest) => Self::List { digest },
             (1, start) => {
-                let (is_keeping, digest, mut parts) = (fields.number()? == 1, fields.number()?, Vec::new());
+                let is_keeping = fields.number()? == 1;
+                let digest = fields.number()?;
+                let mut parts = Vec::new();
                 while !fields.0.is_empty() {
                     parts.push(part(fields)?);
                 }

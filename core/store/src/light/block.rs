@@ -118,7 +118,8 @@ impl Encoder {
     }
 
     fn block(&mut self, kind: u8, fill: &dyn Fn(&mut Vec<u8>)) {
-        let (at, from) = (self.end(), self.bytes.len());
+        let at = self.end();
+        let from = self.bytes.len();
         self.bytes.extend_from_slice(&[0, 0, 0, 0, 0, 0, kind]);
         fill(&mut self.bytes);
         let block = &mut self.bytes[from..];
@@ -154,7 +155,8 @@ pub(crate) fn put_all(out: &mut Vec<u8>, numbers: &[u64]) {
 pub(crate) fn put_entries(out: &mut Vec<u8>, mut previous: (LogPos, Unix), entries: &[LightEntry]) {
     put_all(out, &[entries.len() as u64]);
     for LightEntry { unit, stored } in entries {
-        let (at, time) = (unit.at.0.wrapping_sub(previous.0.0), stored.0.wrapping_sub(previous.1.0));
+        let at = unit.at.0.wrapping_sub(previous.0.0);
+        let time = stored.0.wrapping_sub(previous.1.0);
         put_all(out, &[at, unit.size.into(), (unit.tags << 1 ^ unit.tags >> 63) as u64, time as u64]);
         previous = (unit.at, *stored);
     }
@@ -191,7 +193,8 @@ impl<'a> Fields<'a> {
         let mut entries = Vec::with_capacity(count as usize);
         for _ in 0..count {
             at = LogPos(at.0.wrapping_add(self.number()?));
-            let (size, tags) = (u32::try_from(self.number()?).ok()?, self.number()?);
+            let size = u32::try_from(self.number()?).ok()?;
+            let tags = self.number()?;
             stored = Unix(stored.0.wrapping_add(self.number()? as i64));
             let tags = (tags >> 1) as i64 ^ -((tags & 1) as i64);
             entries.push(LightEntry { unit: CqUnit { at, size, tags }, stored });
@@ -232,7 +235,8 @@ pub fn decode(bytes: &[u8], at: u64) -> Option<(Block<'_>, usize)> {
     let mut fields = Fields(bytes.get(HEADER + 1..size)?);
     let block = match kind {
         1 => {
-            let (name, head) = (fields.name()?, fields.head(at)?);
+            let name = fields.name()?;
+            let head = fields.head(at)?;
             let entries = fields.entries((head.last_at, head.last_stored))?;
             (head.max > 0 || !entries.is_empty()).then_some(Block::Queue { name, head, entries })?
         }

@@ -129,17 +129,20 @@ impl LightQueues {
             head.max -= entries.len() as u64;
             for block in entries.chunks(MAX_ENTRIES) {
                 // The entries are encoded relative to these two fields.
-                (head.last_at, head.last_stored) = (block[0].unit.at, block[0].stored);
+                head.last_at = block[0].unit.at;
+                head.last_stored = block[0].stored;
                 let at = self.index.tail.end();
                 self.index.tail.queue(&queue.name, head, block);
                 head.link(at);
                 head.max += block.len() as u64;
             }
-            (head.last_at, head.last_stored) = (pending.entry.unit.at, pending.entry.stored);
+            head.last_at = pending.entry.unit.at;
+            head.last_stored = pending.entry.stored;
             self.index.covered = pending.entry.unit.end();
         }
         self.pending.clear();
-        let (end, covered) = (self.index.tail.end(), self.index.covered);
+        let end = self.index.tail.end();
+        let covered = self.index.covered;
         if self.index.add_mark(end, covered) {
             self.index.tail.mark(end, covered);
         }

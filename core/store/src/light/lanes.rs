@@ -173,7 +173,8 @@ mod tests {
 
     #[test]
     fn golden_property_is_written_and_parsed() {
-        let (id, mut text) = (LaneId::new(LaneKind::Durable, ("user", "ann"), "shop-17/orders"), String::new());
+        let id = LaneId::new(LaneKind::Durable, ("user", "ann"), "shop-17/orders");
+        let mut text = String::new();
         id.write_property(42, &mut text);
         assert_eq!(text, "__LANE_ENTRY\u{1}@d0GCfAZk1APfxoDE2lez2AoWHzHK,42\u{2}");
         assert_eq!(parse_entry("@d0GCfAZk1APfxoDE2lez2AoWHzHK,42"), Some((id.as_str(), 42)));

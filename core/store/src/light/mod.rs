@@ -103,7 +103,10 @@ pub struct Membership<'a> {
 
 /// Returns a record's places in light queues. `texts` holds the record's encoded properties, in one or more parts.
 pub fn memberships<'a>(topic: &str, texts: &[&'a str]) -> impl Iterator<Item = Membership<'a>> + use<'a> {
-    let (mut names, mut offsets, mut is_first, mut lane) = ("", "", false, "");
+    let mut names = "";
+    let mut offsets = "";
+    let mut is_first = false;
+    let mut lane = "";
     for (name, value) in texts.iter().flat_map(|text| properties::iter(text)) {
         match name {
             properties::MULTI_DISPATCH => names = value,
@@ -266,7 +269,8 @@ impl LightQueues {
             // must not be told that they are gone.
             let head = &mut self.table[reservation.key].head;
             if head.last_at >= at && head.min == head.max && (head.base.max(1)..head.max).contains(&offset) {
-                (head.min, head.max) = (offset, offset);
+                head.min = offset;
+                head.max = offset;
             }
             self.reserved.push_back(reservation);
             self.newest.insert(reservation.key, reservation);
@@ -328,7 +332,8 @@ impl LightQueues {
     /// Adds an entry at `offset`. The offset is the queue's end, unless this broker's view of the queue differs from that
     /// of the broker that assigned the offset.
     fn push(&mut self, Reservation { key, offset, is_first, .. }: Reservation, mut entry: LightEntry) {
-        let (is_live, floor) = (self.is_live(key), self.table.parent_of(key).floor);
+        let is_live = self.is_live(key);
+        let floor = self.table.parent_of(key).floor;
         let Head { base, min, max, last_at, last_stored, .. } = self.table[key].head;
         let has_entries = is_live && !is_first && min < max && last_at >= self.log_start;
         let follows_corruption = offset > max && offset - max <= MAX_GAP && last_at < self.corrupt_end;
@@ -352,7 +357,8 @@ impl LightQueues {
                 () if is_complete => offset,
                 () => 0,
             };
-            let (min_at, min_stored) = (entry.unit.at, entry.stored);
+            let min_at = entry.unit.at;
+            let min_stored = entry.stored;
             self.table.set_head(key, Head { base, min: offset, min_at, min_stored, max: offset, ..Head::default() });
             self.table[key].pending = 0;
             self.forget_entries(key);
@@ -368,7 +374,8 @@ impl LightQueues {
         self.pending.push(Pending { key, previous: queue.pending, entry });
         queue.pending = self.pending.len() as u32;
         queue.head.max += 1;
-        (queue.head.last_at, queue.head.last_stored) = (entry.unit.at, entry.stored);
+        queue.head.last_at = entry.unit.at;
+        queue.head.last_stored = entry.stored;
     }
 
     /// Returns a queue's pending entries, newest first.

@@ -34,7 +34,8 @@ pub struct Cache {
 impl Cache {
     fn insert(&mut self, key: LightKey, target: Target, page: Page) {
         self.last_load += 1;
-        let (key, weight) = ((key, page.end(), self.last_load), page.entries.len() + PAGE_OVERHEAD);
+        let key = (key, page.end(), self.last_load);
+        let weight = page.entries.len() + PAGE_OVERHEAD;
         self.weight += weight;
         self.loads.push_back((key, weight));
         self.pages.insert(key, (page, target));
@@ -95,7 +96,9 @@ impl LightQueues {
             out.extend(entries.iter().take(max));
             return Ok(target.offset);
         }
-        let (mut first, mut pending, mut is_found) = (head.max, Vec::new(), false);
+        let mut first = head.max;
+        let mut pending = Vec::new();
+        let mut is_found = false;
         for entry in self.pending_of(key) {
             is_found = super::seek::precedes(first - 1, &entry, target);
             if is_found {
@@ -105,9 +108,11 @@ impl LightQueues {
             pending.push(entry);
         }
         if !is_found && first > target.offset && head.blocks > 0 {
-            let (name, log) = (self.name(key).into(), (head.min_at.max(target.at), head.last_at));
+            let name = self.name(key).into();
+            let log = (head.min_at.max(target.at), head.last_at);
             let seek = Seek { name, target, block: head.last, end: first, index_start: self.index.start, log };
-            let (mut walk, tail) = (Walk::new(&seek), &self.index.tail);
+            let mut walk = Walk::new(&seek);
+            let tail = &self.index.tail;
             while let Some(block) = walk.next_block() {
                 let bytes = block.checked_sub(tail.start).and_then(|skip| tail.bytes.get(skip as usize..));
                 if !bytes.is_some_and(|bytes| walk.handle_block(bytes)) && !walk.avoid_block() {
@@ -140,7 +145,8 @@ impl LightQueues {
         let before = out.len();
         let first = self.locate(key, self.target(key, from, Unix(i64::MIN)), max, out)?;
         loop {
-            let (len, count) = (out.len(), out.len() - before);
+            let len = out.len();
+            let count = out.len() - before;
             let next = first + count as u64;
             let found =
                 (count < max).then(|| self.locate(key, self.target(key, next, Unix(i64::MIN)), max - count, out));
@@ -160,7 +166,8 @@ impl LightQueues {
     /// Returns the first retained offset whose message was stored at or after `at`, or the end of the queue.
     pub fn offset_at(&self, name: &str, at: Unix) -> Result<QueueOffset, CacheMiss> {
         let Some(key) = self.find_live(name) else { return Ok(0) };
-        let (head, target) = (&self.table[key].head, self.target(key, 0, at));
+        let head = &self.table[key].head;
+        let target = self.target(key, 0, at);
         if head.min_at >= target.at && head.min_stored >= at {
             return Ok(head.min);
         }
@@ -201,7 +208,9 @@ impl LightQueues {
             && seek.target.stored <= head.min_stored
             && page.first > head.min
         {
-            (head.min, head.min_at, head.min_stored) = (page.first, first.unit.at, first.stored);
+            head.min = page.first;
+            head.min_at = first.unit.at;
+            head.min_stored = first.stored;
         }
         self.cache.insert(key, seek.target, page);
         is_intact
@@ -217,7 +226,8 @@ mod tests {
     /// entries on disk, both loads return the same empty page.
     #[test]
     fn pages_with_the_same_end_answer_both_of_their_targets() {
-        let (mut cache, key) = (Cache::default(), LightKey(0));
+        let mut cache = Cache::default();
+        let key = LightKey(0);
         let by_offset = Target { offset: 5, at: LogPos(100), stored: Unix(i64::MIN) };
         let minimum = Target { offset: 0, at: LogPos(100), stored: Unix(0) };
         for target in [by_offset, minimum] {

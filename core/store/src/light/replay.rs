@@ -37,7 +37,8 @@ impl Scan {
         };
         // A block that starts near the end of the window may extend beyond it.
         let limit = if from + len as u64 == self.0.end { len } else { len - MAX_BLOCK };
-        let (mut done, mut invalid) = (0, None);
+        let mut done = 0;
+        let mut invalid = None;
         while done < limit {
             let at = from + done as u64;
             if let Some((block, size)) = block::decode(&bytes[done..], at) {
@@ -121,7 +122,8 @@ impl LightQueues {
                 if let Some(last) = entries.last() {
                     head.link(at);
                     head.max += entries.len() as u64;
-                    (head.last_at, head.last_stored) = (last.unit.at, last.stored);
+                    head.last_at = last.unit.at;
+                    head.last_stored = last.stored;
                 }
                 let key = self.table.intern(name);
                 if !is_salvage || head.max >= self.table[key].head.max {
@@ -146,7 +148,8 @@ impl LightQueues {
             let queue = &mut self.table[key];
             let Head { base, min, min_at, mut max, mut last_at, last_stored, .. } = queue.head;
             if let Some(offsets) = trimmed.get(&queue.name).filter(|offsets| offsets.start == base) {
-                (max, last_at) = (offsets.end, LogPos(self.log_start.0 - 1));
+                max = offsets.end;
+                last_at = LogPos(self.log_start.0 - 1);
             }
             if max > 0 && min == base && min_at >= self.log_start {
                 self.table.remove(key);

@@ -47,7 +47,8 @@ impl Page {
 
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut fields = Fields(bytes);
-        let (is_rebuilt, first) = (fields.number()? != 0, fields.offset()?);
+        let is_rebuilt = fields.number()? != 0;
+        let first = fields.offset()?;
         Some(Self { first, entries: fields.entries((LogPos(0), Unix(0)))?, is_rebuilt })
     }
 
@@ -103,7 +104,8 @@ impl<'a> Walk<'a> {
         if level == 0 {
             entries.append(&mut self.page.entries);
         }
-        (self.page.first, self.page.entries) = (head.max + skip as u64, entries);
+        self.page.first = head.max + skip as u64;
+        self.page.entries = entries;
         self.links.clear();
         if skip == 0 && head.max > self.seek.target.offset && head.blocks > 0 {
             self.links.push(head.last);
@@ -146,7 +148,8 @@ impl<'a> LogScan<'a> {
 
     /// Handles the next valid record of the log. Returns `false` if the scan is complete.
     pub fn handle_record(&mut self, record: &Record<'_>) -> bool {
-        let (seek, page) = (self.seek, &mut self.page);
+        let seek = self.seek;
+        let page = &mut self.page;
         let found = memberships(record.topic, &[record.properties]).find(|membership| membership.name == seek.name);
         let Some(Membership { offset, .. }) = found.filter(|_| record.position >= seek.log.0) else {
             return record.position < seek.log.1;

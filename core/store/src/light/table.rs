@@ -96,7 +96,8 @@ impl Table {
     /// Sets the seed of the hash function, unless a name has already been hashed.
     pub fn set_seed(&mut self, seed: u64) {
         if self.shards.is_empty() {
-            (self.seed, self.last_hashed) = (seed, RefCell::default());
+            self.seed = seed;
+            self.last_hashed = RefCell::default();
         }
     }
 

@@ -58,7 +58,8 @@ impl Fixture {
     }
 
     fn append_at(&mut self, name: &str, offset: QueueOffset, is_first: bool) {
-        let (offset, first) = (format!("{offset}"), if is_first { "true" } else { "" });
+        let offset = format!("{offset}");
+        let first = if is_first { "true" } else { "" };
         let text = properties::encode([
             (properties::MULTI_DISPATCH, name),
             (properties::MULTI_QUEUE_OFFSET, &offset),
@@ -126,7 +127,8 @@ impl Fixture {
         for (n, text) in self.log.iter().enumerate().skip(from) {
             queues.reserve(LogPos(n as u64 * RECORD), "T", &[text]);
         }
-        (self.queues, self.visible) = (queues, from);
+        self.queues = queues;
+        self.visible = from;
         self.show();
         true
     }
@@ -221,7 +223,9 @@ proptest! {
 
     #[test]
     fn queues_match_a_model_through_crashes_retention_and_removal(steps in prop::collection::vec(step(), 1..80)) {
-        let (mut fixture, mut model, mut ends) = (Fixture::new(), Model::new(), [0; 5]);
+        let mut fixture = Fixture::new();
+        let mut model = Model::new();
+        let mut ends = [0; 5];
         for step in steps {
             match step {
                 Step::Send(queue, count, seals) => for _ in 0..count {
@@ -238,7 +242,8 @@ proptest! {
                     }
                 },
                 Step::Truncate(a, b) => {
-                    let (to, before) = (fixture.end(), [a, b].map(|queue| fixture.queues.next_offset(&lite(queue))));
+                    let to = fixture.end();
+                    let before = [a, b].map(|queue| fixture.queues.next_offset(&lite(queue)));
                     for name in [a, b].map(lite) {
                         let offset = fixture.queues.next_offset(&name);
                         fixture.append_at(&name, offset, false);
@@ -284,9 +289,11 @@ proptest! {
     ) {
         let to_entry = |&(at, size, tags, time)| LightEntry { unit: CqUnit { at: LogPos(at), size, tags }, stored: Unix(time) };
         let entries: Vec<_> = numbers.iter().map(to_entry).cycle().take(count).collect();
-        let (last_at, last_stored) = (entries[0].unit.at, entries[0].stored);
+        let last_at = entries[0].unit.at;
+        let last_stored = entries[0].stored;
         let head = Head { max: MAX_OFFSET, last_at, last_stored, blocks: 1, skips: [at - 1; 15].into(), ..Head::default() };
-        let (name, mut encoder) = (&"n".repeat(MAX_NAME), Encoder { start: at, bytes: Vec::new() });
+        let name = &"n".repeat(MAX_NAME);
+        let mut encoder = Encoder { start: at, bytes: Vec::new() };
         encoder.queue(name, &head, &entries);
         prop_assert_eq!(decode(&encoder.bytes, at), Some((Block::Queue { name, head, entries }, encoder.bytes.len())));
     }
@@ -356,7 +363,8 @@ fn only_usable_properties_enter_a_record_in_a_queue() {
 
 #[test]
 fn a_long_queue_takes_bounded_memory_and_few_reads_at_any_offset() {
-    let (mut fixture, name) = (Fixture::new(), lite("hot"));
+    let mut fixture = Fixture::new();
+    let name = lite("hot");
     for n in 0..10_000 {
         fixture.send(&name);
         fixture.save();
@@ -399,7 +407,8 @@ fn the_replay_stays_short_and_retention_deletes_the_index() {
 
 #[test]
 fn the_minimum_offset_needs_one_load_after_retention() {
-    let (mut fixture, name) = (Fixture::new(), lite("a"));
+    let mut fixture = Fixture::new();
+    let name = lite("a");
     (0..1000).for_each(|_| _ = fixture.send(&name));
     fixture.checkpoint();
     fixture.trim(300);
@@ -424,7 +433,8 @@ fn a_corrupt_block_fails_the_replay() {
 
 #[test]
 fn unexpected_offsets_restart_a_queue_or_are_ignored() {
-    let (mut fixture, name) = (Fixture::new(), lite("a"));
+    let mut fixture = Fixture::new();
+    let name = lite("a");
     let mut after = |offset, is_first, is_corrupt| {
         if is_corrupt {
             let end = fixture.end();
@@ -444,13 +454,15 @@ fn unexpected_offsets_restart_a_queue_or_are_ignored() {
 
 #[test]
 fn a_repaired_record_replaces_its_placeholder() {
-    let (mut fixture, name) = (Fixture::new(), lite("a"));
+    let mut fixture = Fixture::new();
+    let name = lite("a");
     (0..3).for_each(|_| _ = fixture.send(&name));
     let lost = core::mem::take(&mut fixture.log[1]);
     let mut queues = LightQueues::new(SEGMENT, LogPos(0), true);
     (0..).zip(&fixture.log).for_each(|(n, text)| queues.reserve(LogPos(n * RECORD), "T", &[text]));
     queues.on_corruption(LogPos(2 * RECORD));
-    (fixture.queues, fixture.visible) = (queues, 0);
+    fixture.queues = queues;
+    fixture.visible = 0;
     fixture.show();
     assert_eq!(fixture.records(&name), (0, vec![Some(0), None, Some(2)]));
     fixture.queues.on_repair(entry(RECORD).unit, "T", &lost);

@@ -521,7 +521,8 @@ impl Recovery {
         self.queues = ConsumeQueues::new(true);
         self.light = LightQueues::new(self.inventory.segment, self.inventory.log.start, true);
         self.light.set_seed(self.seed);
-        let (stored, checkpointed) = (self.inventory.light.clone(), self.checkpoint.and_then(|c| c.light));
+        let stored = self.inventory.light.clone();
+        let checkpointed = self.checkpoint.and_then(|c| c.light);
         self.replay = (checkpointed.is_some() || !stored.is_empty())
             .then(|| Replay::salvage(&mut self.light, stored, checkpointed.map_or(0, |light| light.end)));
         self.trusted_end = self.inventory.log.start;
@@ -543,7 +544,8 @@ impl Recovery {
     }
 
     fn start_scan(&mut self) {
-        (self.pos, self.read_len) = (self.trusted_end, WINDOW);
+        self.pos = self.trusted_end;
+        self.read_len = WINDOW;
         self.report.scanned_from = self.trusted_end;
         // Drop the corrupt ranges that retention has deleted, and those that the scan will check again.
         self.report.corrupt.retain(|range| range.at < self.trusted_end && range.end() > self.inventory.log.start);

@@ -18,7 +18,8 @@ impl Recovery {
         if at < self.trusted_end.min(self.inventory.log.end) {
             self.stage = Stage::Window(at);
         } else {
-            (self.stage, self.read_len) = (Stage::Log, WINDOW);
+            self.stage = Stage::Log;
+            self.read_len = WINDOW;
             self.check_scan_end();
         }
     }
@@ -30,7 +31,8 @@ impl Recovery {
 
     /// Adds the records in `bytes` to the deduplication window. `bytes` is empty if the read has failed.
     pub(super) fn scan_window(&mut self, at: LogPos, bytes: &[u8]) {
-        let (requested, dedup) = (self.window_read_len(at), &mut self.dedup);
+        let requested = self.window_read_len(at);
+        let dedup = &mut self.dedup;
         let progress = scan_records(bytes, at, self.inventory.segment, bytes.len() < self.read_len, |record| {
             dedup.add(record.prepared_offset, record.position, record.stored_at);
         });
@@ -76,7 +78,8 @@ impl Recovery {
                 // The log is known to be flushed up to `durable`, which is always a record boundary. Report the invalid
                 // bytes before that position as corrupt, and resume the scan there.
                 self.report_corrupt(invalid_from, durable);
-                (self.pos, self.read_len) = (durable, WINDOW);
+                self.pos = durable;
+                self.read_len = WINDOW;
             } else {
                 self.end_at_torn_tail(invalid_from);
             }
@@ -176,8 +179,8 @@ impl Recovery {
 
     /// Scans `bytes` for records. They were read from the log at `self.pos`.
     pub(super) fn scan(&mut self, bytes: &[u8]) {
-        let (requested, sector_retry) =
-            (core::mem::replace(&mut self.read_len, WINDOW), core::mem::take(&mut self.sector_retry));
+        let requested = core::mem::replace(&mut self.read_len, WINDOW);
+        let sector_retry = core::mem::take(&mut self.sector_retry);
         let mut i = 0;
         while i < bytes.len() && self.stage == Stage::Log {
             if self.invalid_from.is_some() && self.pos >= self.search_limit() {
@@ -221,7 +224,8 @@ impl Recovery {
     /// Handles a failed read at `pos`: retries with a one-sector read, and skips the sector if that read also fails.
     pub(super) fn on_read_error(&mut self) {
         if self.read_len > SECTOR {
-            (self.read_len, self.sector_retry) = (SECTOR, true);
+            self.read_len = SECTOR;
+            self.sector_retry = true;
             return;
         }
         if !self.start_search() {

@@ -73,8 +73,10 @@ impl Bridge {
         }
         let mut shutdown = ShutdownSignal::install()?;
         let prepared = settings.prepare().map_err(CommandError::Usage)?;
-        let (listener, summary) = (self.bind_metrics().await?, prepared.summary());
-        let (client, tokens) = (self.local.client_config()?, self.local.auth.tokens());
+        let listener = self.bind_metrics().await?;
+        let summary = prepared.summary();
+        let client = self.local.client_config()?;
+        let tokens = self.local.auth.tokens();
         let local =
             Endpoint { namesrvs: client.namesrvs, credentials: client.credentials, uses_token: tokens.is_some() };
         let access = Access { dialer: Dialer::local(self.local.tls.connector()?, None), tokens };
@@ -98,7 +100,8 @@ impl Bridge {
             () = shutdown.wait() => false,
             () = bridge.caught_up(), if self.drain => true,
         };
-        let (status, sources) = (bridge.status(), bridge.source_brokers());
+        let status = bridge.status();
+        let sources = bridge.source_brokers();
         bridge.stop().await;
         let result = self.report(&status, is_drained);
         if is_drained {
@@ -133,7 +136,8 @@ impl Bridge {
     /// Prints the totals of this run, and fails if a drain is incomplete.
     fn report(&self, status: &BridgeStatus, is_drained: bool) -> Result<(), CommandError> {
         let total = |count: fn(&BridgedTopic) -> u64| status.topics.iter().map(count).sum::<u64>();
-        let (dead_lettered, lost) = (total(|topic| topic.dead_lettered), total(|topic| topic.lost));
+        let dead_lettered = total(|topic| topic.dead_lettered);
+        let lost = total(|topic| topic.lost);
         if self.json {
             print_line(&String::from_utf8_lossy(&status.encode()));
         } else {

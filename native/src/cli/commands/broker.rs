@@ -66,7 +66,9 @@ impl Broker {
         let mut config = self.settings.load()?;
         config.validate().map_err(|message| CommandError::Usage(message.into()))?;
         if let Some((address, replication)) = bound.ports {
-            (config.listen_ip, config.listen_port, config.ha_port) = (address.ip(), address.port(), replication);
+            config.listen_ip = address.ip();
+            config.listen_port = address.port();
+            config.ha_port = replication;
         }
         let listen = SocketAddr::new(config.listen_ip, config.listen_port);
         self.server.check_exposure(&[listen], &config.auth, &config.tls)?;
@@ -81,7 +83,8 @@ impl Broker {
         bound.front_door = door.as_ref().map(Listener::address);
         bound.reserved.extend(door.iter_mut().flat_map(Listener::take_reserved));
         let connector = Connector::new(&config.tls_client)?;
-        let (address, summary) = (listener.address(), serve::summary(&config));
+        let address = listener.address();
+        let summary = serve::summary(&config);
         restart.resync_store(&config.store_dir)?;
         let opened = startup::open_store(&config, &mut shutdown).await?;
         let acl = startup::initial_acl(&config.auth, opened.users())?;

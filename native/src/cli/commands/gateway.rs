@@ -75,10 +75,12 @@ impl Gateway {
             .with_assets(assets.clone());
         // Fail at the start if no NameServer accepts these settings.
         drop(self.cluster.connect().await?);
-        let (config, tls) = (self.cluster.client_config()?, self.cluster.tls.connector()?);
+        let config = self.cluster.client_config()?;
+        let tls = self.cluster.tls.connector()?;
         let directory = Directory::new(config.namesrvs, config.credentials, self.cluster.auth.tokens(), tls.clone());
         let relay = Relay { command: "gateway", allowed: self.allow, tls, tls_flag: "--tls", requires_tls: false };
-        let (forwarder, budgets) = (Forwarder::for_relay(directory, relay), Arc::<Budgets>::default());
+        let forwarder = Forwarder::for_relay(directory, relay);
+        let budgets = Arc::<Budgets>::default();
         let remoting = Box::new(move |accepted| Arc::clone(&forwarder).relay(accepted).boxed());
         let listener = listener.with_proxies(&TrustedProxies {
             networks: self.trusted_proxies.unwrap_or_default(),

@@ -78,8 +78,8 @@ impl Namesrv {
         }
         let forwarder = Forwarder::for_relay(Directory::of_namesrv(&engine), relay);
         let grpc = GrpcNamesrv { forwarder: Arc::clone(&forwarder), acl, message_broker: None.into() };
-        let (listener, relay) =
-            (listener.with_grpc(Grpc::Namesrv(Arc::new(grpc))), NamesrvRelay { forwarder, local_broker: None });
+        let listener = listener.with_grpc(Grpc::Namesrv(Arc::new(grpc)));
+        let relay = NamesrvRelay { forwarder, local_broker: None };
         tokio::spawn(
             listener.with_relay(relay).with_topics(Topics::Namesrv(Arc::clone(&engine))).serve(engine, router),
         );

@@ -120,7 +120,8 @@ impl Up {
         let door = front_door::bind(&config, &self.server, tls).await?;
         let grpc_listener = self.grpc.bind(namesrv, broker).await?;
         let grpc = grpc_listener.as_ref().map(Listener::address);
-        let (namesrv, broker) = (namesrv_listener.address(), broker_listener.address());
+        let namesrv = namesrv_listener.address();
+        let broker = broker_listener.address();
         let (broker_listener, replication) = replication_port::bind(&mut config, broker_listener).await?;
         let broker_listener = broker_listener.with_alias(grpc_listener);
 
@@ -151,7 +152,8 @@ impl Up {
                 .with_consoles(if peers.is_some() { &config.namesrvs } else { &[] });
             Arc::new(router.with_advertised(config.advertise.as_deref()).with_acl(acl).with_assets(assets.clone()))
         };
-        let (namesrv_router, broker_router) = (router(true, &namesrv_acl), router(false, &broker_acl));
+        let namesrv_router = router(true, &namesrv_acl);
+        let broker_router = router(false, &broker_acl);
         let engine = start_namesrv(namesrv_config, Some(NamesrvStore::shared(dir)), Arc::clone(&namesrv_router))?;
         let public = |bound: SocketAddr| match &public_host {
             Some(host) => host.with_port(bound.port()),
@@ -319,7 +321,8 @@ fn namesrv_connector(config: &BrokerConfig) -> Result<Option<Connector>, Command
     if config.tls.client_auth != ClientAuth::Require {
         return Ok(Some(Connector::unverified()?));
     }
-    let (TlsClient { cert, key, .. }, ca) = (&config.tls_client, &config.tls.trust);
+    let TlsClient { cert, key, .. } = &config.tls_client;
+    let ca = &config.tls.trust;
     let refuse = |cause: &str| {
         CommandError::Usage(format!(
             "the broker cannot register with its NameServer, which requires a client certificate: {cause}; set \
@@ -330,7 +333,8 @@ fn namesrv_connector(config: &BrokerConfig) -> Result<Option<Connector>, Command
         return Err(refuse("no certificate and key are configured"));
     }
     // Check the certificate now, because a rejected handshake would surface only as a registration timeout.
-    let (roots, chain) = (parse_roots(ca, &read(ca)?)?, parse_chain(cert, &read(cert)?)?);
+    let roots = parse_roots(ca, &read(ca)?)?;
+    let chain = parse_chain(cert, &read(cert)?)?;
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider()).build();
     let verifier = verifier.map_err(|error| refuse(&format!("{ca}: {error}")))?;
     verifier

@@ -61,7 +61,9 @@ async fn query_peers(config: &BrokerConfig, own: &GroupView, security: &PeerSecu
     let mut queries: FuturesUnordered<_> = (0..others.len()).map(|index| query(index, Duration::ZERO)).collect();
     let mut responses: Vec<_> = others.iter().map(|address| ((*address).clone(), Err(no_response()))).collect();
     let host = own_host(config).map(|host| host.to_string()).unwrap_or_default();
-    let (mut conflict, mut refused_since, mut log_at) = (None, None, Instant::now() + PROGRESS_INTERVALS.0);
+    let mut conflict = None;
+    let mut refused_since = None;
+    let mut log_at = Instant::now() + PROGRESS_INTERVALS.0;
     loop {
         let is_refusal = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionAborted;
         let refusing = responses.iter().find(|(_, response)| response.as_ref().is_err_and(is_refusal));
@@ -125,7 +127,8 @@ fn decide(
     if let Some((peer, view)) =
         views().find(|(_, view)| (&view.namesrvs, &view.members) != (&own.namesrvs, &own.members))
     {
-        let (ours, theirs) = (join(&own.namesrvs), join(&view.namesrvs));
+        let ours = join(&own.namesrvs);
+        let theirs = join(&view.namesrvs);
         return Err(format!(
             "peers is {ours} on {host}, but {theirs} on {peer}; use the same list and ports on all hosts"
         ));
@@ -154,13 +157,16 @@ async fn answer_queries(
     own: &GroupView,
     security: &Arc<PeerSecurity>,
 ) -> std::convert::Infallible {
-    let (acceptor, mut handshakes) = (Arc::new(acceptor), JoinSet::new());
+    let acceptor = Arc::new(acceptor);
+    let mut handshakes = JoinSet::new();
     loop {
         let accepted = listener.accept().await;
         while handshakes.try_join_next().is_some() {}
         match accepted {
             Ok((stream, _)) if handshakes.len() < MAX_HANDSHAKES => {
-                let (acceptor, security, own) = (Arc::clone(&acceptor), Arc::clone(security), own.clone());
+                let acceptor = Arc::clone(&acceptor);
+                let security = Arc::clone(security);
+                let own = own.clone();
                 let answer = async move { acceptor.accept(&security, stream, || own).await.map(drop) };
                 handshakes.spawn(timeout(HANDSHAKE_TIMEOUT, answer));
             }

@@ -138,7 +138,8 @@ impl Peers {
         members: &'m [Member],
         bind_ip: Option<IpAddr>,
     ) -> Result<&'m Member, String> {
-        let (config, by_id) = (&settings.config, |id: u64| members.iter().find(|member| member.id == id));
+        let config = &settings.config;
+        let by_id = |id: u64| members.iter().find(|member| member.id == id);
         if settings.is_set("dLegerSelfId") {
             let unknown =
                 || format!("dLegerSelfId is {}, which is not in dLegerPeers; remove it", member_name(config.raft.id));
@@ -148,7 +149,8 @@ impl Peers {
         if self.stored.members.is_empty() {
             return check_aliases(members).and(found);
         }
-        let (dir, is_stored) = (&config.store_dir, |id| self.stored.members.iter().any(|(stored, _)| *stored == id));
+        let dir = &config.store_dir;
+        let is_stored = |id| self.stored.members.iter().any(|(stored, _)| *stored == id);
         let id = self.stored.id.map_or_else(|| found.clone().map(|member| member.id), Ok)?;
         let Some(own) = by_id(id).filter(|_| is_stored(id)) else {
             return Err(format!(
@@ -253,7 +255,8 @@ fn check_aliases(members: &[Member]) -> Result<(), String> {
     for (index, first) in members.iter().enumerate() {
         for second in &members[index + 1..] {
             if let Some(ip) = first.ips.iter().find(|ip| second.ips.contains(ip)) {
-                let (first, second) = (&first.host, &second.host);
+                let first = &first.host;
+                let second = &second.host;
                 return Err(format!("the peers {first} and {second} are the same host, {ip}; list each host once"));
             }
         }

@@ -24,7 +24,8 @@ pub(super) struct StoredNode {
 
 impl StoredNode {
     pub(super) fn read(dir: &Path) -> Result<Self, CommandError> {
-        let (files, mut tables) = (OsFileSystem { read_only: true }, SavedTables::default());
+        let files = OsFileSystem { read_only: true };
+        let mut tables = SavedTables::default();
         let mut read = |table| store::read_table(&files, dir, table, |bytes| tables.read(table, bytes).is_ok());
         [Table::Replica, Table::Topics, Table::Catalog].into_iter().try_for_each(|table| read(table).map(drop))?;
         let members = tables.raft_members();
@@ -41,7 +42,8 @@ impl StoredNode {
 
     /// Records `id` in the store in `dir`, which must be open.
     pub(super) fn save_id(&self, dir: &Path, id: u64) {
-        let (files, text) = (OsFileSystem::default(), format!("{id}\n"));
+        let files = OsFileSystem::default();
+        let text = format!("{id}\n");
         // A full disk must not prevent the start. Without the file, the host's address determines the ID.
         if self.id != Some(id) {
             _ = std::fs::create_dir_all(dir.join("skylark"))

@@ -288,7 +288,8 @@ mod tests {
 
     #[test]
     fn outbound_topics_become_the_hold_of_the_broker() {
-        let (mut settings, mut broker) = (BridgeSettings::default(), BrokerConfig::default());
+        let mut settings = BridgeSettings::default();
+        let mut broker = BrokerConfig::default();
         assert!(settings.prepare_if_set().expect("no bridge").is_none());
         for (key, value) in [
             ("bridge.name", "shop"),

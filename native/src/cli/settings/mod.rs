@@ -231,8 +231,11 @@ impl<T: Schema> SettingsArgs<T> {
 
     /// Merges the files, environment variables and flags. On failure, returns all errors.
     pub(crate) fn resolve(&self, environment: Vec<(String, String)>) -> Result<Resolved<T::Config>, Vec<String>> {
-        let (mut config, mut bridge, mut errors) = (T::defaults(), BridgeSettings::default(), Vec::new());
-        let (mut origins, mut warnings) = (vec![Origin::Default; T::keys().count()], Vec::new());
+        let mut config = T::defaults();
+        let mut bridge = BridgeSettings::default();
+        let mut errors = Vec::new();
+        let mut origins = vec![Origin::Default; T::keys().count()];
+        let mut warnings = Vec::new();
         let mut ignored = Vec::new();
         let mut set = |key: &str, value: &str, origin: Origin, errors: &mut Vec<String>| {
             let Some((index, (_, is_secret))) = T::keys().enumerate().find(|(_, (known, _))| *known == key) else {

@@ -579,8 +579,8 @@ impl<M: ServerMachine> Connection<M> {
     fn frame_deadline(&self) -> Option<Instant> {
         let announced =
             self.buffer[..self.filled].first_chunk::<4>().map_or(0, |len| u32::from_be_bytes(*len) as usize);
-        let (timeout, since) =
-            (frame_timeout(announced), self.unauthenticated_since.filter(|_| !self.session.is_verified()));
+        let timeout = frame_timeout(announced);
+        let since = self.unauthenticated_since.filter(|_| !self.session.is_verified());
         since
             .map(|since| since + timeout.max(AUTH_TIMEOUT))
             .into_iter()

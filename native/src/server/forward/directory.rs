@@ -145,7 +145,8 @@ impl Directory {
         if self.namesrvs.is_empty() || key.len() > MAX_TOPIC_BYTES {
             return Ok(None);
         }
-        let (now, entries) = (Instant::now(), || cache.lock().unwrap_or_else(PoisonError::into_inner));
+        let now = Instant::now();
+        let entries = || cache.lock().unwrap_or_else(PoisonError::into_inner);
         let stale = match entries().get_mut(key) {
             Some((at, value)) if now < *at + max_age => return Ok(value.clone()),
             Some((at, value)) => {
@@ -214,8 +215,8 @@ impl Directory {
             exchange(&mut socket, &encode(&Request::Authenticate { token: &token })).await?;
         }
         let response = exchange(&mut socket, &encode(request)).await?;
-        let (response, malformed) =
-            (Response::from_frame(response.frame()), |error: WireError| io::Error::other(error.to_string()));
+        let response = Response::from_frame(response.frame());
+        let malformed = |error: WireError| io::Error::other(error.to_string());
         match response.code {
             Code::SUCCESS => Ok((decode(response.body).map_err(malformed)?, String::new())),
             Code::TOPIC_NOT_EXIST => Ok((None, response.remark.into())),

@@ -32,7 +32,8 @@ pub(super) fn refuse(call: &Call, refusal: Refusal) -> Vec<u8> {
 
 impl Exchange {
     pub(super) fn new(request: &Frame<'_>, servers: usize, quorum: Quorum) -> Self {
-        let (can_tunnel, is_inferred_retry) = (can_tunnel(request), inferred_retry_group(request).is_some());
+        let can_tunnel = can_tunnel(request);
+        let is_inferred_retry = inferred_retry_group(request).is_some();
         Self {
             call: request.call(ConnId(0)),
             quorum,
@@ -138,7 +139,8 @@ fn merge(mut frame: Vec<u8>, body: &[u8], code: i32) -> Option<Vec<u8>> {
 /// Finds the entries of a body's `offsetTable`. Its keys are objects, so it is not JSON. No name contains a brace.
 fn offset_table(body: &[u8]) -> Option<std::ops::Range<usize>> {
     const KEY: &[u8] = br#""offsetTable":{"#;
-    let (start, mut depth) = (body.windows(KEY.len()).position(|window| window == KEY)? + KEY.len(), 1);
+    let start = body.windows(KEY.len()).position(|window| window == KEY)? + KEY.len();
+    let mut depth = 1;
     let len = body[start..].iter().position(|byte| {
         depth += i32::from(*byte == b'{') - i32::from(*byte == b'}');
         depth == 0

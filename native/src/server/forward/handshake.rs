@@ -37,7 +37,8 @@ pub(super) async fn introduce(
     credentials: Option<&Credentials>,
     is_namesrv: bool,
 ) -> io::Result<()> {
-    let (address, operator) = (client.address.to_string(), client.is_operator.to_string());
+    let address = client.address.to_string();
+    let operator = client.is_operator.to_string();
     let mut request = encode::extension(front_door::INTRODUCE, &[("client", &address), ("operator", &operator)]);
     credentials.and_then(|credentials| credentials.sign(&mut request));
     let response = exchange(socket, &request).await?;
@@ -72,7 +73,8 @@ pub(crate) async fn accept_introduction(accepted: &mut Accepted, acl: &SharedAcl
     accepted.socket.flush().await?;
     let client = client.ok_or_else(|| io::Error::other(remark))?;
     accepted.source = ConnAddrs::new(client, accepted.source.addrs.local).into();
-    (accepted.source.is_tls, accepted.source.is_operator) = (true, text(&frame, "operator") == Some("true"));
+    accepted.source.is_tls = true;
+    accepted.source.is_operator = text(&frame, "operator") == Some("true");
     accepted.reservation.set_address(client.ip());
     accepted.read_first_bytes().await
 }

@@ -42,7 +42,8 @@ impl Homes {
         if !is_lite(send) || send.topic.len() > MAX_TOPIC_BYTES {
             return Some(Home::Here);
         }
-        let (now, mut known) = (Instant::now(), self.known());
+        let now = Instant::now();
+        let mut known = self.known();
         let (checked_at, home) = known.get_mut(send.topic).filter(|(at, _)| now < *at + ROUTE_TTL)?;
         if now >= *checked_at + FRESH_ROUTE_TTL {
             *checked_at = now;

@@ -35,7 +35,8 @@ impl Leader {
     /// Returns `None` if the broker is not a Raft node.
     pub(super) fn of(engine: &BrokerEngine, forwarder: &Arc<Forwarder>) -> Option<Arc<Self>> {
         let name = engine.read(|broker| broker.config().raft.enabled.then(|| broker.config().name.clone()))?;
-        let (engine, forwarder) = (Arc::clone(engine), Arc::clone(forwarder));
+        let engine = Arc::clone(engine);
+        let forwarder = Arc::clone(forwarder);
         Some(Arc::new(Self { engine, forwarder, name, is_missing: AtomicBool::new(false) }))
     }
 

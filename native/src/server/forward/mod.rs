@@ -85,7 +85,8 @@ impl Forwarder {
 
     /// Returns a forwarder that introduces the clients of a broker's own port to other brokers, as a front door does.
     pub(crate) fn for_broker(directory: &Arc<Directory>, config: &BrokerConfig) -> Arc<Self> {
-        let (cluster, credentials) = (config.cluster.clone(), config.auth.inner.clone());
+        let cluster = config.cluster.clone();
+        let credentials = config.auth.inner.clone();
         let front_door =
             Some(FrontDoor { address: None, cluster, broker: config.name.clone(), credentials, own: None });
         Arc::new(Self { front_door, ..Self::new(directory) })
@@ -168,7 +169,8 @@ impl Forwarder {
     /// Connects to the broker at the address `to`, which comes from the client.
     async fn connect_registered(&self, to: &str, client: Client) -> Result<Socket, String> {
         self.check_tls()?;
-        let (name, lists) = (self.name(), |brokers: Vec<BrokerData>| brokers.iter().any(|it| has_address(it, to)));
+        let name = self.name();
+        let lists = |brokers: Vec<BrokerData>| brokers.iter().any(|it| has_address(it, to));
         if !lists(self.brokers(ROUTE_TTL).await?) && !lists(self.brokers(FRESH_ROUTE_TTL).await?) {
             return Err(format!("{name} rejected {to}: {NOT_REGISTERED}"));
         }
@@ -209,7 +211,8 @@ impl Forwarder {
 
     /// Connects a WebSocket to the broker that its URL names, or else to the first NameServer that accepts it.
     pub(crate) async fn relay(self: Arc<Self>, accepted: Accepted) {
-        let (client, mut server) = (accepted.source.client(), Err(String::new()));
+        let client = accepted.source.client();
+        let mut server = Err(String::new());
         match &accepted.to {
             _ if accepted.websocket.is_none() => return,
             Some(to) => server = Box::pin(self.connect_registered(to, client)).await,

@@ -148,7 +148,8 @@ pub(super) async fn tunnel(
     mut reservation: Reservation,
     silence_hint: Option<String>,
 ) {
-    let (mut server, mut is_remoting) = (Pipe::new(server, None, Vec::new()), false);
+    let mut server = Pipe::new(server, None, Vec::new());
+    let mut is_remoting = false;
     let copy = |cx: &mut Context<'_>| -> Poll<io::Result<()>> {
         loop {
             // The server may trust this host as a proxy, so the client must not send it a PROXY or HTTP header.

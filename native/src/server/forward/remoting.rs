@@ -102,7 +102,9 @@ impl ForwardedSession {
     async fn run(&mut self) -> io::Result<Socket> {
         let started_at = Instant::now();
         loop {
-            let (input, mut at, mut parsed) = (std::mem::take(&mut self.pipe.input), 0, Parsed::default());
+            let input = std::mem::take(&mut self.pipe.input);
+            let mut at = 0;
+            let mut parsed = Parsed::default();
             while let Some(len) = frame_len(&input[at..])? {
                 let bytes = &input[at..at + len];
                 at += len;
@@ -127,7 +129,8 @@ impl ForwardedSession {
     fn poll_input(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             self.pipe.write(cx)?;
-            let (has_space, mut has_progress) = (self.pipe.unsent() < MAX_UNSENT_BYTES, false);
+            let has_space = self.pipe.unsent() < MAX_UNSENT_BYTES;
+            let mut has_progress = false;
             for index in (0..self.upstreams.len()).rev() {
                 let Poll::Ready(result) = self.upstreams[index].poll(cx, has_space) else { continue };
                 has_progress = true;
@@ -170,9 +173,11 @@ impl ForwardedSession {
 
     fn on_server_input(&mut self, index: usize) -> io::Result<()> {
         let input = self.upstreams[index].take_frames()?;
-        let (mut rest, mut parsed) = (&input[..], Parsed::default());
+        let mut rest = &input[..];
+        let mut parsed = Parsed::default();
         while let Some(bytes) = frame_len(rest)?.and_then(|len| rest.split_off(..len)) {
-            let (frame, upstream) = (parsed.parse(bytes)?, &mut self.upstreams[index]);
+            let frame = parsed.parse(bytes)?;
+            let upstream = &mut self.upstreams[index];
             let id = frame.opaque();
             if !frame.is_response() {
                 upstream.requests.extend((!frame.is_oneway()).then_some(id));
@@ -216,7 +221,8 @@ impl ForwardedSession {
             };
             Box::pin(self.authenticate(frame)).await.map_err(locate)?;
         }
-        let (door, ip) = (&self.door, self.client.address.ip());
+        let door = &self.door;
+        let ip = self.client.address.ip();
         door.report_unserved(self.vip.on_request(frame, ip));
         let (servers, quorum) = route(door, frame, &self.heartbeat).await.inspect_err(|refusal| {
             door.report_unserved(describe_ambiguous(frame, ip).filter(|_| refusal.code == Code::NO_PERMISSION));
@@ -287,7 +293,8 @@ pub(super) struct Upstream {
 
 impl Upstream {
     pub(super) fn open(door: &Arc<Forwarder>, server: Server, client: Client, queued: Vec<u8>) -> Self {
-        let (door, target) = (Arc::clone(door), server.clone());
+        let door = Arc::clone(door);
+        let target = server.clone();
         let task = Box::pin(async move {
             match target {
                 Server::Namesrv(address) => Ok((door.connect(&address, client).await?, std::future::pending().boxed())),

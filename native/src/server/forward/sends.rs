@@ -41,7 +41,8 @@ pub(crate) struct SendRoutes {
 
 impl SendRoutes {
     pub(crate) fn new(engine: &BrokerEngine, forwarder: &Arc<Forwarder>) -> Arc<Self> {
-        let (leader, homes) = (Leader::of(engine, forwarder), Homes::new(engine, &forwarder.directory));
+        let leader = Leader::of(engine, forwarder);
+        let homes = Homes::new(engine, &forwarder.directory);
         Arc::new(Self { forwarder: Arc::clone(forwarder), leader, homes })
     }
 }
@@ -165,7 +166,8 @@ impl SendForwarder {
 impl Link {
     /// Is ready once it has appended a response to `responses`.
     fn poll(&mut self, cx: &mut Context<'_>, can_read: bool, responses: &mut Vec<u8>) -> Poll<io::Result<()>> {
-        let (before, mut parsed) = (responses.len(), Parsed::default());
+        let before = responses.len();
+        let mut parsed = Parsed::default();
         while responses.len() == before {
             ready!(self.upstream.poll(cx, can_read))?;
             let frames = self.upstream.take_frames()?;

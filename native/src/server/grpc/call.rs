@@ -73,7 +73,8 @@ async fn serve_broker(broker: &Arc<GrpcBroker>, peer: &Arc<GrpcPeer>, stream: &m
             };
         }
     };
-    let (method, host) = (*method, CallHost::new(Some(peer), &session, headers, metadata));
+    let method = *method;
+    let host = CallHost::new(Some(peer), &session, headers, metadata);
     let Some(message) = message else {
         return Box::pin(telemetry::serve(&host, &session, peer, reader, writer, max_len)).await;
     };

@@ -40,7 +40,8 @@ const MAX_ROUNDS: usize = 16;
 /// Serves a connection that starts with the HTTP/2 preface, until it closes.
 pub(crate) async fn serve(accepted: Accepted, grpc: Grpc) {
     let Accepted { socket, source, reservation, bytes, lacks_tls, .. } = accepted;
-    let (addrs, upstreams) = (source.addrs, Upstreams::new(source.clone(), grpc.forwarder().cloned()));
+    let addrs = source.addrs;
+    let upstreams = Upstreams::new(source.clone(), grpc.forwarder().cloned());
     let Some(peer) = GrpcPeer::new(source, reservation, CONNECTION_BYTES + socket.heap_size(), upstreams) else {
         return debug!(peer = %addrs.peer, "gRPC connection rejected: the memory limit is reached");
     };
@@ -161,7 +162,8 @@ impl Http2 {
             } else if calls.running.len() >= MAX_CALLS {
                 writer.refuse_stream();
             } else if let Some(stream) = Stream::accept(&peer, request, writer) {
-                let (grpc, peer) = (calls.grpc.clone(), Arc::clone(&peer));
+                let grpc = calls.grpc.clone();
+                let peer = Arc::clone(&peer);
                 calls.running.push(Box::pin(async move { call::serve(&grpc, &peer, stream).await }));
             }
         }

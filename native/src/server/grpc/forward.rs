@@ -120,7 +120,8 @@ impl Upstreams {
             let failed = |error: h2::Error| unreachable(address, error);
             let (response, mut request) = self.open(address, method, headers).await?;
             send_message(&mut request, message, true).map_err(failed)?;
-            let (mut body, mut bytes) = (response.await.map_err(failed)?.into_body(), Vec::new());
+            let mut body = response.await.map_err(failed)?.into_body();
+            let mut bytes = Vec::new();
             while let Some(data) = body.data().await.transpose().map_err(failed)? {
                 if bytes.len() + data.len() > MAX_RESPONSE_BYTES {
                     return Err(unreachable(address, "the response is too large"));
@@ -206,8 +207,8 @@ async fn connect(
     address: &str,
     client: Client,
 ) -> Result<GrpcUpstream, Box<dyn std::error::Error + Send + Sync>> {
-    let (socket, replaced) =
-        (forwarder.connect(address, client).await?, Arc::clone(forwarder).replaced(address.into()));
+    let socket = forwarder.connect(address, client).await?;
+    let replaced = Arc::clone(forwarder).replaced(address.into());
     let mut builder = h2::client::Builder::new();
     builder.initial_window_size(STREAM_WINDOW_BYTES).initial_connection_window_size(CONNECTION_WINDOW_BYTES);
     let (sender, mut connection) =

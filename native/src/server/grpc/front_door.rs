@@ -28,7 +28,8 @@ use crate::server::forward::directory::{FRESH_ROUTE_TTL, ROUTE_TTL};
 const MAX_QUEUED_COMMANDS: usize = 4;
 
 pub(super) async fn serve(door: &Arc<Forwarder>, peer: &GrpcPeer, stream: &mut Stream) {
-    let (method, max_len) = (stream.method, stream.method.max_request_bytes(MAX_BODY));
+    let method = stream.method;
+    let max_len = stream.method.max_request_bytes(MAX_BODY);
     let Ok(request) = stream.read_request(max_len).await else { return };
     let Some(request) = request else { return telemetry(door, peer, stream, max_len).await };
     let target = Target::of(method, &request);
@@ -80,8 +81,10 @@ async fn destinations(door: &Forwarder, target: &Target) -> Result<Vec<String>, 
 async fn telemetry(door: &Forwarder, peer: &GrpcPeer, stream: &mut Stream, max_len: usize) {
     let Stream { headers, reader, writer, .. } = stream;
     let (to_client, mut commands) = mpsc::channel(1);
-    let (mut settings, mut topics) = (None, Vec::new());
-    let (mut streams, mut to_brokers) = (FuturesUnordered::new(), HashMap::<String, mpsc::Sender<Bytes>>::new());
+    let mut settings = None;
+    let mut topics = Vec::new();
+    let mut streams = FuturesUnordered::new();
+    let mut to_brokers = HashMap::<String, mpsc::Sender<Bytes>>::new();
     let mut checks = tokio::time::interval(FRESH_ROUTE_TTL);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     writer.start();
@@ -110,7 +113,8 @@ async fn telemetry(door: &Forwarder, peer: &GrpcPeer, stream: &mut Stream, max_l
                 Ok(Some(message)) => {
                     to_brokers.retain(|_, sender| sender.try_send(message.clone()).is_ok());
                     if let Some(subscribed) = subscribed_topics(message.clone()) {
-                        (settings, topics) = (Some(message), subscribed);
+                        settings = Some(message);
+                        topics = subscribed;
                         checks.reset_immediately();
                     }
                 }

@@ -62,7 +62,8 @@ impl MeteredSocket {
 impl AsyncRead for MeteredSocket {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let Self { socket, detected, peer, .. } = self.get_mut();
-        let (traffic, before) = (&peer.traffic, buf.filled().len());
+        let traffic = &peer.traffic;
+        let before = buf.filled().len();
         if !detected.is_empty() {
             buf.put_slice(&detected.split_to(detected.len().min(buf.remaining())));
         } else if traffic.read_in_round.load(Relaxed) >= MAX_READ_BYTES {
@@ -163,7 +164,9 @@ mod tests {
 
     /// Returns the seconds until the first ping and until the close, within 10 minutes. `activity` runs before each tick.
     fn run(state: Snapshot, activity: impl Fn(&Traffic)) -> (Option<u64>, Option<u64>) {
-        let (mut watchdog, traffic, mut ping) = (Watchdog::default(), Traffic::default(), None);
+        let mut watchdog = Watchdog::default();
+        let traffic = Traffic::default();
+        let mut ping = None;
         for seconds in (1..=120).map(|tick| tick * TICK.as_secs()) {
             activity(&traffic);
             match watchdog.tick(&traffic, state) {

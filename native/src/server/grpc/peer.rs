@@ -117,13 +117,15 @@ impl GrpcCharge {
     /// Changes the charge to `bytes`. Returns `false` without a change if that exceeds a limit.
     #[must_use]
     pub(super) fn resize(&mut self, bytes: usize) -> bool {
-        let (mut memory, index) = (lock(&self.memory), self.account as usize);
+        let mut memory = lock(&self.memory);
+        let index = self.account as usize;
         let mut used = memory.used;
         used[index] = used[index] - self.bytes + bytes;
         let total = memory.base_bytes + (used[0] + used[1]).next_multiple_of(RESERVATION_STEP);
         let fits = used[index] <= [MAX_REQUEST_BYTES, MAX_RESPONSE_BYTES][index] && memory.reservation.resize(total);
         if fits {
-            (memory.used, self.bytes) = (used, bytes);
+            memory.used = used;
+            self.bytes = bytes;
         }
         fits
     }

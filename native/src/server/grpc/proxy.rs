@@ -204,8 +204,8 @@ async fn copy_requests(reader: &mut Reader, mut request: SendStream<Bytes>, max_
 /// Copies a response, no faster than the client reads it.
 async fn copy_response(response: Response<RecvStream>, writer: &mut Writer) -> Result<(), ProxyFailure> {
     let (head, mut body) = response.into_parts();
-    let (interrupted, reset) =
-        (|error: h2::Error| ProxyFailure::Interrupted(error.to_string()), ProxyFailure::Request(ReadError::Reset));
+    let interrupted = |error: h2::Error| ProxyFailure::Interrupted(error.to_string());
+    let reset = ProxyFailure::Request(ReadError::Reset);
     let mut trailers = head.headers;
     if !trailers.contains_key("grpc-status") {
         writer.start();

@@ -61,7 +61,8 @@ impl Attachments {
         metadata: &Metadata,
         principal: Principal,
     ) -> Result<ActiveCall, Status> {
-        let (mut attached, now) = (lock(&self.0), Instant::now());
+        let mut attached = lock(&self.0);
+        let now = Instant::now();
         for Attachment { session, last_call } in attached.iter_mut() {
             if session.key.0 == metadata.client_id
                 && session.key.1 == addrs.peer.ip()
@@ -120,7 +121,8 @@ impl Attachments {
 impl Drop for Attachment {
     fn drop(&mut self) {
         let mut state = lock(&self.session.state);
-        (state.connections, state.active_at) = (state.connections - 1, Instant::now());
+        state.connections -= 1;
+        state.active_at = Instant::now();
         self.session.may_end.notify_one();
     }
 }
@@ -175,7 +177,8 @@ impl GrpcSession {
         if self.principal != *principal || state.ending == Some(Ending::Ended) || self.link.is_closed() {
             return None;
         }
-        (state.calls, state.last_call) = (state.calls + 1, now);
+        state.calls += 1;
+        state.last_call = now;
         state.ending.take_if(|ending| *ending == Ending::Interrupted);
         Some(ActiveCall { session: Arc::clone(self), started_at: now })
     }
@@ -202,8 +205,8 @@ impl GrpcSession {
 
     /// Passes the broker's requests to the newest Telemetry stream until the session ends.
     async fn run(self: Arc<Self>, mut frames: mpsc::UnboundedReceiver<Vec<u8>>) {
-        let (no_headers, metadata) =
-            (HeaderMap::new(), Metadata { client_id: self.key.0.clone(), ..Metadata::default() });
+        let no_headers = HeaderMap::new();
+        let metadata = Metadata { client_id: self.key.0.clone(), ..Metadata::default() };
         loop {
             let deadline = {
                 let mut state = lock(&self.state);
@@ -274,7 +277,8 @@ impl Deref for ActiveCall {
 impl Drop for ActiveCall {
     fn drop(&mut self) {
         let mut state = lock(&self.state);
-        (state.calls, state.active_at) = (state.calls - 1, Instant::now());
+        state.calls -= 1;
+        state.active_at = Instant::now();
         match state.ending.filter(|_| state.calls == 0) {
             Some(Ending::Terminating) => {
                 state.ending = Some(Ending::Ended);

@@ -89,7 +89,8 @@ fn read(path: String, location: &Path) -> Option<Asset> {
 }
 
 fn placeholder() -> Asset {
-    let (path, content_type) = ("/index.html", mime::content_type("index.html"));
+    let path = "/index.html";
+    let content_type = mime::content_type("index.html");
     Asset {
         path: path.into(),
         content_type,

@@ -65,7 +65,8 @@ pub(crate) async fn serve(accepted: Accepted, site: Arc<Site>) -> Option<Accepte
     };
     let result = run(transport, site, lacks_tls).await;
     drop(buffers);
-    let (mut source, state) = (peer.source(), peer.detach());
+    let mut source = peer.source();
+    let state = peer.detach();
     let mut socket = Arc::into_inner(socket)?.into_inner().unwrap_or_else(PoisonError::into_inner);
     let mut reservation = state.reservation?;
     // Shrinking a reservation never fails.
@@ -99,7 +100,8 @@ pub(crate) async fn serve(accepted: Accepted, site: Arc<Site>) -> Option<Accepte
 
 /// Runs hyper until the last response is written. Returns the input that hyper has not consumed.
 async fn run(transport: Transport, site: Arc<Site>, lacks_tls: bool) -> io::Result<Vec<u8>> {
-    let (peer, socket) = (Arc::clone(&transport.peer), Arc::clone(&transport.socket));
+    let peer = Arc::clone(&transport.peer);
+    let socket = Arc::clone(&transport.socket);
     let client = Arc::clone(&peer);
     let service = service_fn(move |request| {
         let response = Arc::clone(&site).respond(Arc::clone(&client), request, lacks_tls);

@@ -78,7 +78,8 @@ impl HttpRouter {
     /// additional allowed origins, which the caller has validated.
     pub fn new(serves_playground: bool, token: String, playground_addrs: Vec<SocketAddr>, origins: &[String]) -> Self {
         let origins = origins.iter().map(|o| o.trim_end_matches('/').to_ascii_lowercase()).collect();
-        let (assets, host_names) = (Assets::default(), Vec::new());
+        let assets = Assets::default();
+        let host_names = Vec::new();
         Self {
             serves_playground,
             is_gateway: false,

@@ -59,7 +59,8 @@ impl Peer {
     }
 
     pub(super) fn begin_request(&self, headers: &hyper::HeaderMap) {
-        let (source, previous) = (self.source.of_request(headers), self.addrs());
+        let source = self.source.of_request(headers);
+        let previous = self.addrs();
         let mut state = self.state();
         if source.addrs != previous {
             state.session = None;
@@ -119,7 +120,8 @@ impl skylark_http::Charge for Charge {
         let total = state.charged - self.bytes + bytes;
         let fits = state.reservation.as_mut().is_none_or(|reservation| reservation.resize(total));
         if fits {
-            (state.charged, self.bytes) = (total, bytes);
+            state.charged = total;
+            self.bytes = bytes;
         }
         fits
     }

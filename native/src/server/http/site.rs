@@ -73,7 +73,8 @@ impl Site {
         let is_http_10 = request.version() == Version::HTTP_10;
         {
             let mut state = peer.state();
-            (state.is_http_10, state.has_upload) = (is_http_10, !request.body().is_end_stream());
+            state.is_http_10 = is_http_10;
+            state.has_upload = !request.body().is_end_stream();
         }
         let response = match RequestHead::new(&request) {
             _ if lacks_tls => {

@@ -42,8 +42,8 @@ impl<F: FileSystem> OpenedStore<F> {
         }
         let mut offsets = self.decode(Table::ConsumerOffsets, |it| OffsetTable::decode(it).ok())?.unwrap_or_default();
         let was_slave = self.decode(Table::Losses, |it| LossTable::decode(it).ok())?.is_some_and(|it| it.was_slave);
-        let (timers, version) =
-            (self.decode(Table::TimerCheck, TimerCheckpoint::decode)?, offsets.version.state_version);
+        let timers = self.decode(Table::TimerCheck, TimerCheckpoint::decode)?;
+        let version = offsets.version.state_version;
         // An Apache broker that has run on Skylark's store can keep its state version.
         let was_apache = version == 0 || self.recovered.report.rebuilt && timers.is_some_and(|it| it.digest.is_none());
         if !(was_apache || was_slave && version < IMPORTED) || !offsets.in_flight.is_empty() {
@@ -90,7 +90,9 @@ impl<F: FileSystem> OpenedStore<F> {
                 || properties::get(record.properties, REAL_TOPIC).is_some_and(|it| it.starts_with(REVIVE_PREFIX))
                     && timers.is_none_or(|timers| pending_deadline(record, &timers).is_some())
         };
-        let (mut pops, mut acked, mut unknown) = (Vec::new(), OrdSet::new(), 0);
+        let mut pops = Vec::new();
+        let mut acked = OrdSet::new();
+        let mut unknown = 0;
         for (topic, id, first) in queues {
             let scan = self.scan(topic, id, first, |record| {
                 unknown += u64::from(is_open(record) && parse(record, &mut pops, &mut acked).is_none());
@@ -122,7 +124,9 @@ impl<F: FileSystem> OpenedStore<F> {
 
     /// Visits a queue's records from `first` on. Recovery has reported those that are corrupt.
     fn scan(&self, topic: &str, id: u32, first: u64, mut visit: impl FnMut(&Record<'_>)) -> io::Result<()> {
-        let (shared, Range { start, end }, mut bytes) = (&self.backend.0, self.queue_range(topic, id), Vec::new());
+        let shared = &self.backend.0;
+        let Range { start, end } = self.queue_range(topic, id);
+        let mut bytes = Vec::new();
         let mut files = shared.units.lock().unwrap_or_else(PoisonError::into_inner);
         for from in (first.max(start)..end).step_by(BATCH as usize) {
             if end - from > BATCH {

@@ -35,15 +35,18 @@ pub struct Pop {
 pub fn parse(record: &Record<'_>, pops: &mut Vec<Pop>, acked: &mut OrdSet<u64>) -> Option<()> {
     let body: Value = serde_json::from_slice(record.body).ok()?;
     let number = |name: &str| body[name].as_i64();
-    let (group, topic, queue_id, popped_at) =
-        (body["c"].as_str()?, body["t"].as_str()?, number("q")? as i32, number("pt")?);
+    let group = body["c"].as_str()?;
+    let topic = body["t"].as_str()?;
+    let queue_id = number("q")? as i32;
+    let popped_at = number("pt")?;
     let key =
         |offset: i64| BuildHasherDefault::<DefaultHasher>::new().hash_one((group, topic, queue_id, popped_at, offset));
     match properties::get(record.properties, TAGS)? {
         "ack" => acked.extend([key(number("ao")?)]),
         "bAck" => acked.extend(body["aol"].as_array()?.iter().filter_map(Value::as_i64).map(key)),
         "ck" => {
-            let (acked_bits, visible_at) = (number("bm")?, popped_at.checked_add(number("it")?)?);
+            let acked_bits = number("bm")?;
+            let visible_at = popped_at.checked_add(number("it")?)?;
             for index in (0..number("n").filter(|count| *count <= 32)?).filter(|index| acked_bits >> index & 1 == 0) {
                 let offset = number("so")?.checked_add(body["d"][index as usize].as_i64().unwrap_or(index))?;
                 pops.push(Pop {

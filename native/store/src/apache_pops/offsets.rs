@@ -62,7 +62,8 @@ pub(super) fn add_in_flight(offsets: &mut OffsetTable, pops: &[Pop]) {
         let next = pops.next().map_or(*committed, |range| range.first);
         if let Some(range) = ranges.first() {
             *committed = range.first;
-            let (group, topic) = (group.into(), topic.into());
+            let group = group.into();
+            let topic = topic.into();
             offsets.in_flight.push(SavedInFlight {
                 topic,
                 group,
@@ -131,7 +132,8 @@ impl OrderedBatch {
 
     /// Returns the unacknowledged messages, unless the group has moved elsewhere or has unordered pops.
     fn in_flight(self, table: &mut OffsetTable, queue @ (group, topic, id): Queue<'_>) -> Option<SavedInFlight> {
-        let (committed, queue) = (*committed(table, queue)?, u32::try_from(id).ok()?);
+        let committed = *committed(table, queue)?;
+        let queue = u32::try_from(id).ok()?;
         let open =
             (0..i64::BITS).zip(&self.offsets).filter(|(bit, at)| self.acked_bits >> bit & 1 == 0 && **at >= committed);
         let default_end = self.popped_at.saturating_add(self.invisible_ms);

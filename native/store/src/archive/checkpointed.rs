@@ -39,8 +39,8 @@ pub(super) fn recover_queues<F: FileSystem>(
         clean: true,
     };
     let recovery = Recovery::new(inventory).map_err(|_| io::Error::other("unsupported checkpoint version"))?;
-    let (mut recovery, mut buffer) =
-        (recovery.with_levels(delay_levels).with_seed(RandomState::new().hash_one(0)), Vec::new());
+    let mut recovery = recovery.with_levels(delay_levels).with_seed(RandomState::new().hash_one(0));
+    let mut buffer = Vec::new();
     loop {
         match recovery.step() {
             RecoveryStep::Load(mut miss) => {
@@ -84,10 +84,14 @@ pub(super) struct Tail {
 /// Reads the records from `from` up to `limit` or the first invalid record.
 pub(super) fn scan_tail<F: FileSystem>(log: &Segments<F>, from: LogPos, limit: LogPos) -> io::Result<Tail> {
     let empty = Records { end: from, ..Records::default() };
-    let (mut tail, mut checksum) = (Tail { all: empty, entries: empty }, crc32fast::Hasher::new());
-    let (mut at, mut bytes, mut read_len) = (from, Vec::new(), SECTION_SIZE);
+    let mut tail = Tail { all: empty, entries: empty };
+    let mut checksum = crc32fast::Hasher::new();
+    let mut at = from;
+    let mut bytes = Vec::new();
+    let mut read_len = SECTION_SIZE;
     while at < limit {
-        let (start, segment_end) = (at, at.plus(log.size() - at.0 % log.size()));
+        let start = at;
+        let segment_end = at.plus(log.size() - at.0 % log.size());
         bytes.resize((segment_end.min(limit).0 - at.0).min(read_len as u64) as usize, 0);
         log.load(at, &mut bytes)?;
         while at < segment_end {
@@ -96,7 +100,8 @@ pub(super) fn scan_tail<F: FileSystem>(log: &Segments<F>, from: LogPos, limit: L
                 Probe::Record(record) => {
                     checksum.update(&rest[..record.size()]);
                     at = at.plus(record.size() as u64);
-                    (tail.all.end, tail.all.checksum) = (at, checksum.clone().finalize());
+                    tail.all.end = at;
+                    tail.all.checksum = checksum.clone().finalize();
                     let QueueSlot::At(_, offset) = QueueSlot::of(&record) else { continue };
                     tail.all.messages += 1;
                     if record.topic == RAFT_TOPIC {

@@ -145,7 +145,10 @@ pub(super) fn scan_log<F: FileSystem, E>(
     ArchiveHeader { segment, first, end, .. }: ArchiveHeader,
     mut visit: impl FnMut(LogPos, &[u8]) -> Result<(), E>,
 ) -> Result<CorruptRanges, E> {
-    let (mut at, mut read_len, mut bytes, mut corrupt) = (first, SECTION_SIZE, Vec::new(), CorruptRanges::new());
+    let mut at = first;
+    let mut read_len = SECTION_SIZE;
+    let mut bytes = Vec::new();
+    let mut corrupt = CorruptRanges::new();
     while at < end {
         let rest = segment - at.0 % segment;
         let max = rest.min(end.0 - at.0);
@@ -362,7 +365,8 @@ fn export_parts<F: FileSystem>(
     mut parts: BTreeSet<PartId>,
     mut put: impl FnMut(PartId, Vec<u8>) -> Result<(), TransferError>,
 ) -> Result<Vec<String>, TransferError> {
-    let (mut done, mut warnings) = (BTreeSet::new(), Vec::new());
+    let mut done = BTreeSet::new();
+    let mut warnings = Vec::new();
     // A listing can miss a part that is merged at that moment, so repeat it until it has nothing new.
     loop {
         for id in parts.into_iter().rev().filter(|id| id.from < header.first) {
@@ -480,8 +484,10 @@ fn build(
     }
     reader.finish()?;
     let Some(mut importer) = importer else { return Err(ArchiveError::Truncated.into()) };
-    let (ends, log) = (std::mem::take(&mut importer.ends), importer.header.end.0 - importer.header.first.0);
-    let (segment_times, has_log) = (std::mem::take(&mut importer.segment_times), importer.header.end > LogPos(0));
+    let ends = std::mem::take(&mut importer.ends);
+    let log = importer.header.end.0 - importer.header.first.0;
+    let segment_times = std::mem::take(&mut importer.segment_times);
+    let has_log = importer.header.end > LogPos(0);
     let mut warnings = std::mem::take(&mut importer.warnings);
     warnings.extend(importer.expired.warnings());
     let on_scanned = |scanned| progress("checking", scanned, log);
@@ -659,7 +665,8 @@ impl Importer {
         self.units.flush()?;
         let light = self.header.light.then(LightCheckpoint::default);
         let rebuild = |flushed| Checkpoint { flushed, digest: u64::MAX, light, ..Checkpoint::default() };
-        let (mut checkpoint, mut result) = (rebuild(self.header.end).encode(&[]), None);
+        let mut checkpoint = rebuild(self.header.end).encode(&[]);
+        let mut result = None;
         let tail = (self.entries_end > self.checkpointed)
             .then(|| checkpointed::scan_tail(&self.log, self.checkpointed, self.header.end))
             .transpose()?;

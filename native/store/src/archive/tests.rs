@@ -108,7 +108,8 @@ fn export_skips_corrupt_records_and_preserves_positions() {
     let (dir, store) = sample_store();
     let end = store.recovered.end;
     let len = sample(LogPos(0), "T", 0, 0, &[7; 1000]).len() as u64;
-    let (last, middle) = (LogPos(end.0 - len), LogPos(4 * SIZE));
+    let last = LogPos(end.0 - len);
+    let middle = LogPos(4 * SIZE);
     let original_max = max_offset(&store);
     store.backend.close().expect("closed");
     drop(store);
@@ -148,14 +149,17 @@ fn online_export_equals_offline_export_after_import() {
     let target = TempDir::new();
     assert_eq!(import_now(&target.0, &file).expect("imported").warnings, Vec::<String>::new());
     drop(store);
-    let (original, copy) = (open_with(&dir.0, SIZE), open_with(&target.0, SIZE));
+    let original = open_with(&dir.0, SIZE);
+    let copy = open_with(&target.0, SIZE);
     assert_eq!((max_offset(&copy), bounds(&copy, "U", 2)), (next + 100, Some((7, 7))));
     assert!(exported(&copy).0 == exported(&original).0);
 }
 
 #[test]
 fn an_imported_store_without_a_log_accepts_any_segment_size() {
-    let (dir, target, mut file) = (TempDir::new(), TempDir::new(), Vec::new());
+    let dir = TempDir::new();
+    let target = TempDir::new();
+    let mut file = Vec::new();
     let _store = open_with(&dir.0, SIZE);
     export_online(&dir.0, &mut file, DiskGuard::default(), |_, _| ()).expect("exported");
     import_now(&target.0, &file).expect("imported");
@@ -165,7 +169,8 @@ fn an_imported_store_without_a_log_accepts_any_segment_size() {
 #[test]
 fn online_export_fails_if_the_tail_is_replaced() {
     let (dir, store) = sample_store();
-    let (end, next) = (store.recovered.end, max_offset(&store));
+    let end = store.recovered.end;
+    let next = max_offset(&store);
     let write = |body: &[u8]| {
         let bytes = sample(end, "T", 0, next, body);
         stored(store.backend.execute(StoreRequest::Write { at: end, bytes, flushed: end })).expect("written");

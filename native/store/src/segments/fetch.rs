@@ -31,14 +31,16 @@ impl<F: FileSystem> Segments<F> {
             at < next && *next <= at.plus(*len as u64 + MAX_GAP) && at.0 / self.size == next.0 / self.size
         };
         let reads = records.chunk_by(is_near).map(|run| {
-            let ((at, len), (last, last_len)) = (run[0], run[run.len() - 1]);
+            let (at, len) = run[0];
+            let (last, last_len) = run[run.len() - 1];
             // The header of a record of unknown size tells how much more to read.
             (at, len, (last.0 - at.0) as usize + last_len.max(MIN_RECORD_BYTES))
         });
         // The disk serves these requests in parallel.
         let is_dense = records.len() > 1 && reads.clone().count() == 1;
         for (at, _, total) in reads.clone() {
-            let (from, total) = (at.0 % self.size, if is_dense { 2 * total } else { total });
+            let from = at.0 % self.size;
+            let total = if is_dense { 2 * total } else { total };
             if let Some(segment) = self.segment(at) {
                 segment.file.read_ahead(from..from + total as u64);
             }
@@ -85,7 +87,8 @@ impl<F: FileSystem> Segments<F> {
 
     /// Verifies the records in `bytes`, which were read at `at`.
     fn verify(&self, at: LogPos, len: usize, bytes: &[u8]) {
-        let (rest, size_unknown) = (self.size - at.0 % self.size, len < MIN_RECORD_BYTES);
+        let rest = self.size - at.0 % self.size;
+        let size_unknown = len < MIN_RECORD_BYTES;
         let mut end = at;
         let mut i = 0;
         while let ScanResult::Record(record) = record::scan(&bytes[i..], end) {

@@ -133,7 +133,8 @@ impl<F: FileSystem> Segments<F> {
     /// If the segment that contains `at` is missing, removes the later segments, unless one of them starts with a record.
     /// A preallocated segment could otherwise become the start of the log, as if retention had deleted the rest.
     pub fn remove_unused_after_gap(&mut self, at: LogPos) -> io::Result<()> {
-        let (segments, gap) = (unpoison(self.files.get_mut()), at.0 / self.size);
+        let segments = unpoison(self.files.get_mut());
+        let gap = at.0 / self.size;
         if segments.range(gap..).next().is_none_or(|(index, _)| *index == gap) {
             return Ok(());
         }
@@ -231,7 +232,8 @@ impl<F: FileSystem> Segments<F> {
 
     /// Like [`Self::verified_len`], but also stops at the first byte that is not in memory.
     pub fn readable_len(&self, at: LogPos, max: usize) -> usize {
-        let (from, len) = (at.0 % self.size, self.verified_len(at, max.min(MAX_RECORD_SIZE)));
+        let from = at.0 % self.size;
+        let len = self.verified_len(at, max.min(MAX_RECORD_SIZE));
         self.segment(at).map_or(len, |segment| segment.file.cached_len(from..from + len as u64) as usize)
     }
 
@@ -437,7 +439,8 @@ impl<F: FileSystem> Segments<F> {
         let (Some(segment), Some(range)) = (self.segment(at), self.file_range(at, bytes.len() as u64)) else {
             return Err(outside());
         };
-        let (len, end) = (bytes.len(), at.plus(bytes.len() as u64));
+        let len = bytes.len();
+        let end = at.plus(bytes.len() as u64);
         let after = end.0 + TRAILER_LEN as u64;
         // This write may be followed by a trailer that records the flushed position. Another thread may write the next
         // batch at that same position. Hold the lock until this write completes, so that the trailer cannot overwrite
@@ -491,7 +494,8 @@ impl<F: FileSystem> Segments<F> {
     /// Durably writes a flush trailer at `end`. Returns the position after it, or `end` if the segment or the disk has no
     /// space for it.
     pub fn write_trailer(&self, end: LogPos, flushed: LogPos) -> io::Result<LogPos> {
-        let (offset, len) = (end.0 % self.size, TRAILER_LEN as u64);
+        let offset = end.0 % self.size;
+        let len = TRAILER_LEN as u64;
         let Some(segment) = self.segment(end).filter(|_| offset + len <= self.size) else { return Ok(end) };
         match segment.file.write_at(&trailer::encode(end, flushed), offset) {
             Ok(()) => segment.file.sync_data().map(|()| end.plus(len)),
@@ -552,7 +556,8 @@ impl<F: FileSystem> Segments<F> {
         };
         segment.file.sync_data()?;
         unpoison(self.verified.lock()).corrupt.remove(&at.0);
-        let (mut corrupt, end) = (unpoison(self.corrupt.write()), at.0 + record.len() as u64);
+        let mut corrupt = unpoison(self.corrupt.write());
+        let end = at.0 + record.len() as u64;
         if let Some(bad) = corrupt.iter_mut().find(|bad| bad.contains(&at.0)) {
             let after = end..std::mem::replace(&mut bad.end, at.0);
             corrupt.push(after);

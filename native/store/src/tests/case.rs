@@ -10,7 +10,8 @@ fn open_on(files: Faulty, dir: &TempDir) -> OpenedStore<Faulty> {
 
 /// Writes a log with `count` messages for each topic in turn, and returns their positions.
 fn write_log(dir: &TempDir, topics: &[&str], count: u64) -> Vec<LogPos> {
-    let (mut bytes, mut positions) = (Vec::new(), Vec::new());
+    let mut bytes = Vec::new();
+    let mut positions = Vec::new();
     for topic in topics {
         for offset in 0..count {
             let at = LogPos(bytes.len() as u64);
@@ -47,7 +48,8 @@ fn topics_keep_their_own_queues_and_checksums() {
 
 #[test]
 fn shared_directory_of_an_earlier_release_is_rebuilt() {
-    let (dir, topics) = (TempDir::new(), ["Orders", "orders"]);
+    let dir = TempDir::new();
+    let topics = ["Orders", "orders"];
     let positions = write_log(&dir, &topics, 520);
     open_on(Faulty::case_insensitive(), &dir).backend.close().expect("close");
     for root in ["consumequeue", "skylark/sums"].map(|name| dir.0.join(name)) {
@@ -64,7 +66,8 @@ fn shared_directory_of_an_earlier_release_is_rebuilt() {
 #[test]
 fn freeing_a_topic_keeps_the_files_of_the_other() {
     for (freed, kept) in [(0, 1), (1, 0)] {
-        let (dir, topics) = (TempDir::new(), ["Orders", "orders"]);
+        let dir = TempDir::new();
+        let topics = ["Orders", "orders"];
         let positions = write_log(&dir, &topics, 2);
         let store = open_on(Faulty::case_insensitive(), &dir);
         store.backend.0.units.lock().expect("lock").free([(topics[freed], 0, 2)].into_iter()).expect("free");

@@ -65,7 +65,8 @@ impl KeyedStore {
 
     /// Indexes the messages from `first` onward by passing their keys, as the broker does after an append.
     fn index_pending(&self, first: usize) {
-        let (from, end) = (self.at[first], self.log.end());
+        let from = self.at[first];
+        let end = self.log.end();
         let mut keys = Vec::new();
         for (n, at) in self.at.iter().enumerate().skip(first) {
             keys::push(&Record::parse(&bytes(n, *at)).expect("a record").0, &mut keys);
@@ -75,7 +76,9 @@ impl KeyedStore {
     }
 
     fn find(&self, key: &str, max: usize) -> IndexResult {
-        let (start, end, catch_up_to) = (Unix(0), Unix(i64::MAX), self.log.end());
+        let start = Unix(0);
+        let end = Unix(i64::MAX);
+        let catch_up_to = self.log.end();
         let miss = CacheMiss::Index { topic: "T".into(), key: key.into(), start, end, max, catch_up_to };
         match self.opened.backend.execute(StoreRequest::Load { id: LoadId(1), miss }) {
             StoreCompletion::Loaded { result, .. } => IndexResult::decode(&result.expect("look up key")),
@@ -126,7 +129,8 @@ fn newest(dir: &Path) -> PathBuf {
 
 #[test]
 fn pending_keys_and_log_scan_build_identical_files() {
-    let (mut from_pending, mut from_scan) = (KeyedStore::new(300), KeyedStore::new(300));
+    let mut from_pending = KeyedStore::new(300);
+    let mut from_scan = KeyedStore::new(300);
     from_pending.index_pending(0);
     from_scan.index().expect("indexed");
     from_pending.append(700);

@@ -10,8 +10,8 @@ use crate::disk_limit::DiskGuard;
 use crate::kept::KeptFiles;
 
 fn part(offset: u64) -> (PartId, Vec<u8>) {
-    let (mut builder, bytes) =
-        (Builder::default(), conformance::keyed(LogPos(offset * 1000), "K", 0, offset, "key", b"body"));
+    let mut builder = Builder::default();
+    let bytes = conformance::keyed(LogPos(offset * 1000), "K", 0, offset, "key", b"body");
     builder.add("K", &Record::parse(&bytes).expect("a record").0);
     builder.finish("K").expect("a part")
 }
@@ -72,7 +72,8 @@ fn lost_and_corrupt_parts_are_reported() {
 
 #[test]
 fn a_store_opens_after_the_repair_of_a_part_whose_file_was_removed_while_it_ran() {
-    let (dir, id) = (store_with_parts(), part(1).0);
+    let dir = store_with_parts();
+    let id = part(1).0;
     let store = open_with(&dir.0, SIZE);
     fs::remove_file(dir.0.join("kept").join(id.to_string())).expect("removed");
     let miss = CacheMiss::Kept(KeptLoad::whole(id, Purpose::Verify));
@@ -84,15 +85,18 @@ fn a_store_opens_after_the_repair_of_a_part_whose_file_was_removed_while_it_ran(
 
 #[test]
 fn a_truncated_part_is_found_at_startup() {
-    let (dir, (id, bytes)) = (store_with_parts(), part(1));
+    let dir = store_with_parts();
+    let (id, bytes) = part(1);
     fs::write(dir.0.join("kept").join(id.to_string()), &bytes[..bytes.len() - 30]).expect("written");
     assert_eq!(open_with(&dir.0, SIZE).recovered.queues.kept.corrupt.keys().collect::<Vec<_>>(), [&id]);
 }
 
 #[test]
 fn a_failed_flush_fails_a_large_write_of_parts_where_syncfs_would_hide_it() {
-    let (dir, files) = (TempDir::new(), Faulty::default());
-    let (kept, parts) = (KeptFiles(&files, &dir.0), (0..40).map(part).collect::<Vec<_>>());
+    let dir = TempDir::new();
+    let files = Faulty::default();
+    let kept = KeptFiles(&files, &dir.0);
+    let parts = (0..40).map(part).collect::<Vec<_>>();
     kept.mark_used().expect("marked");
     files.faults.lacks_sync_all.store(true, Ordering::Relaxed);
     files.faults.fail_next_flush.store(true, Ordering::Relaxed);
@@ -104,7 +108,9 @@ fn a_failed_flush_fails_a_large_write_of_parts_where_syncfs_would_hide_it() {
 
 #[test]
 fn an_export_reports_a_corrupt_part_and_leaves_out_only_its_corrupt_records() {
-    let (dir, target, (id, mut bytes)) = (store_with_parts(), TempDir::new(), part(1));
+    let dir = store_with_parts();
+    let target = TempDir::new();
+    let (id, mut bytes) = part(1);
     *bytes.last_mut().expect("a record") ^= 1;
     fs::write(dir.0.join("kept").join(id.to_string()), bytes).expect("written");
     let mut archive = Vec::new();
@@ -124,7 +130,8 @@ fn an_import_reports_corrupt_parts_and_messages_beyond_their_retention() {
         let mut topic = skylark_core::testing::topic_config("K", 1);
         topic.attributes.push(("reserve.time".into(), hours.into()));
         let table = (Table::Topics, TopicConfigTable { topics: vec![topic], ..TopicConfigTable::default() }.encode());
-        let (first, log) = (LogPos(SIZE), conformance::sample(LogPos(SIZE), "T", 0, 0, b"body"));
+        let first = LogPos(SIZE);
+        let log = conformance::sample(LogPos(SIZE), "T", 0, 0, b"body");
         let end = first.plus(log.len() as u64);
         let header = archive::ArchiveHeader { segment: SIZE, first, end, light: false, kept: true };
         let (mut writer, mut bytes) = Writer::new(&header, std::slice::from_ref(&table));
@@ -134,7 +141,8 @@ fn an_import_reports_corrupt_parts_and_messages_beyond_their_retention() {
         {
             bytes.extend(writer.section(&section));
         }
-        let (dir, levels) = (TempDir::new(), DelayLevels::default());
+        let dir = TempDir::new();
+        let levels = DelayLevels::default();
         import(&dir.0, &mut &bytes[..], levels, DiskGuard::default(), |_, _, _| ()).expect("imported").warnings
     };
     assert_eq!(import_with("2147483647", vec![part(0), part(1)]), [""; 0]);
@@ -148,12 +156,15 @@ fn an_import_reports_corrupt_parts_and_messages_beyond_their_retention() {
 
 #[test]
 fn a_key_filter_spares_the_index_and_is_rebuilt_if_it_is_missing_or_corrupt() {
-    let (dir, files, mut builder) = (TempDir::new(), OsFileSystem::default(), Builder::default());
+    let dir = TempDir::new();
+    let files = OsFileSystem::default();
+    let mut builder = Builder::default();
     for n in 0..1000 {
         let bytes = conformance::keyed(LogPos(n * 1000), "K", 0, n, &format!("order-{n}"), b"body");
         builder.add("K", &Record::parse(&bytes).expect("a record").0);
     }
-    let (kept, (id, bytes)) = (KeptFiles(&files, &dir.0), builder.finish("K").expect("a part"));
+    let kept = KeptFiles(&files, &dir.0);
+    let (id, bytes) = builder.finish("K").expect("a part");
     kept.mark_used().and_then(|()| kept.put(&[(id, bytes.clone())])).expect("written");
     let index = Header::decode(&bytes).expect("a header").index;
     let needs_index = |n: &u32| {
@@ -182,7 +193,8 @@ fn an_empty_queue_file_gets_its_length_although_it_was_read_first() {
     fs::create_dir_all(path.parent().expect("a directory")).expect("created");
     fs::write(&path, []).expect("written");
     let store = open_with(&dir.0, SIZE);
-    let (mut units, bytes) = (store.backend.0.units.lock().expect("locked"), CqUnit::GAP.encode().into());
+    let mut units = store.backend.0.units.lock().expect("locked");
+    let bytes = CqUnit::GAP.encode().into();
     units.read("T", 0, 0, 1).expect("read");
     units.write(&[UnitRun { topic: "T".into(), queue_id: 0, from: 0, bytes, checksums: Vec::new() }]).expect("written");
     assert_eq!(fs::metadata(path).expect("a file").len(), 6_000_000);

@@ -34,7 +34,8 @@ impl Node {
 
     fn start_as(dir: &Path, role: Role) -> Self {
         let OpenedStore { log, backend, recovered } = open_with(dir, SIZE);
-        let (mut tables, now) = (SavedTables::default(), Now { mono: Instant(0), wall: Unix(1_700_000_000_000) });
+        let mut tables = SavedTables::default();
+        let now = Now { mono: Instant(0), wall: Unix(1_700_000_000_000) };
         for &table in Table::BROKER_TABLES {
             backend.table(table, |bytes| tables.read(table, bytes).is_ok()).expect("readable");
         }
@@ -159,7 +160,8 @@ fn a_lane_survives_a_restart_a_kill_a_rebuild_and_an_archive() {
     fs::remove_dir_all(dir.0.join("skylark/light")).expect("delete");
     assert_eq!(Node::start(&dir.0).positions(), numbers(450));
 
-    let (mut archive, target) = (Vec::new(), TempDir::new());
+    let mut archive = Vec::new();
+    let target = TempDir::new();
     export(&open_with(&dir.0, SIZE), &mut archive, DiskGuard::default(), |_, _| ()).expect("export");
     import(&target.0.join("store"), &mut &archive[..], DelayLevels::default(), DiskGuard::default(), |_, _, _| ())
         .expect("import");

@@ -29,7 +29,8 @@ impl Broker {
     fn open(dir: &Path) -> Self {
         let OpenedStore { log, backend, recovered } = open_with(dir, SIZE);
         let config = BrokerConfig { flush: skylark_core::config::FlushMode::Async, ..BrokerConfig::default() };
-        let (now, rebuilt) = (Now::default(), recovered.report.rebuilt);
+        let now = Now::default();
+        let rebuilt = recovered.report.rebuilt;
         Self { log: Log::new(&config, log, recovered, now), backend, config, now, rebuilt }
     }
 
@@ -53,7 +54,8 @@ impl Broker {
         let record = Record::parse(&bytes).expect("a record").0;
         let record = NewRecord { extra: &extra, ..NewRecord::from_record(&record, "") };
         let props = SystemProperties { light: !name.is_empty(), ..SystemProperties::parse("") };
-        let (topic, len) = (self.log.topic("T"), record.size().expect("a valid size"));
+        let topic = self.log.topic("T");
+        let len = record.size().expect("a valid size");
         stored(self.backend.execute(StoreRequest::Preallocate {
             from: LogPos(0),
             end: self.log.end().plus(SIZE),
@@ -79,7 +81,8 @@ impl Broker {
     fn read_all(&mut self, name: &str) -> std::ops::Range<u64> {
         let mut offsets: Option<std::ops::Range<u64>> = None;
         loop {
-            let (from, mut entries) = (offsets.as_ref().map_or(0, |offsets| offsets.end), Vec::new());
+            let from = offsets.as_ref().map_or(0, |offsets| offsets.end);
+            let mut entries = Vec::new();
             let first = match self.log.read_light(name, from, 100, &mut entries) {
                 Ok(first) => first,
                 Err(miss) => {
@@ -235,7 +238,8 @@ fn end_offsets_outlive_retention_in_a_rebuild_and_in_an_export() {
     // Upholds guarantee ORD-1.
     let dir = sample_store();
     let retained = delete_first_segment(&dir.0);
-    let (mut online, mut offline) = (Vec::new(), Vec::new());
+    let mut online = Vec::new();
+    let mut offline = Vec::new();
     export_online(&dir.0, &mut online, DiskGuard::default(), |_, _| ()).expect("export");
     fs::remove_dir_all(dir.0.join("consumequeue")).expect("delete");
     export(&open_with(&dir.0, SIZE), &mut offline, DiskGuard::default(), |_, _| ()).expect("export");

@@ -96,7 +96,8 @@ impl Backend for Conforming {
     }
 
     fn table(&self, table: Table) -> Option<Vec<u8>> {
-        let (backend, mut content) = (&self.store.as_ref().expect("open").backend, None);
+        let backend = &self.store.as_ref().expect("open").backend;
+        let mut content = None;
         let accept = |bytes: &[u8]| content.replace(bytes.to_vec()).is_none();
         assert_eq!(backend.table(table, accept).expect("readable"), None);
         content
@@ -449,7 +450,8 @@ fn trailer_never_overwrites_a_later_batch() {
     let dir = TempDir::new();
     let store = open_with(&dir.0, SIZE);
     let mut log = skylark_store::commit_log::CommitLog::new(SIZE, store.recovered.end);
-    let (mut offset, mut written) = (0, Vec::new());
+    let mut offset = 0;
+    let mut written = Vec::new();
     let mut batch = |flush: bool| {
         offset += 1;
         let len = sample(LogPos(0), "T", 0, offset, b"body").len();
@@ -471,7 +473,8 @@ fn trailer_never_overwrites_a_later_batch() {
         store.log.0.log.load(end, &mut bytes).expect("readable");
         trailer::decode(&bytes, end)
     };
-    let ((first, end), (second, after)) = (batch(false), batch(false));
+    let (first, end) = batch(false);
+    let (second, after) = batch(false);
     stored(store.backend.execute(second)).expect("written");
     stored(store.backend.execute(first)).expect("written");
     assert_eq!(
@@ -504,23 +507,27 @@ fn corrupt_queue_page_is_rebuilt_even_with_a_bad_checksum() {
         store
     });
     drop(open_with(&dir.0, SIZE));
-    let (units, checksums) =
-        (dir.0.join("consumequeue/T/0").join(segments::segment_name(0)), dir.0.join("skylark/sums/T/0"));
-    let (good, good_checksums) =
-        (fs::read(&units).expect("read entries"), fs::read(&checksums).expect("read checksums"));
+    let units = dir.0.join("consumequeue/T/0").join(segments::segment_name(0));
+    let checksums = dir.0.join("skylark/sums/T/0");
+    let good = fs::read(&units).expect("read entries");
+    let good_checksums = fs::read(&checksums).expect("read checksums");
     assert_eq!(good_checksums.len(), 2 * 4, "two pages are full");
     let store = open_with(&dir.0, SIZE);
     assert_eq!(store.recovered.report.messages, 0);
     let open_page = skylark_store::consume_queue::checksums::extend(0, &good[1024 * UNIT..1200 * UNIT]);
     for (from, count, checksum) in [(0, 512, None), (512, 512, None), (1024, 176, Some(open_page))] {
         for case in 0..4 {
-            let (mut bad, mut bad_checksums) = (good.clone(), good_checksums.clone());
+            let mut bad = good.clone();
+            let mut bad_checksums = good_checksums.clone();
             let page = &mut bad[from * UNIT..(from + count) * UNIT];
             match case {
                 0 => page[77] ^= 4,
                 1 => page.fill(0),
                 2 => bad_checksums.clear(),
-                _ => (page[9], bad_checksums[from / 512 % 2 * 4]) = (0xFF, 0xFF),
+                _ => {
+                    page[9] = 0xFF;
+                    bad_checksums[from / 512 % 2 * 4] = 0xFF;
+                }
             }
             fs::write(&units, &bad).expect("corrupt file");
             fs::write(&checksums, &bad_checksums).expect("corrupt file");

@@ -141,7 +141,8 @@ fn a_deleted_topic_frees_its_files_and_keeps_its_offsets() {
     let ends = [0, 1].map(|id| bounds(&store, id).1);
     let (_, mut queues) = store.recovered.queues.plan_trim(store.recovered.end);
     for queue in &mut queues {
-        (queue.is_deleted, queue.units.start) = (true, queue.units.end);
+        queue.is_deleted = true;
+        queue.units.start = queue.units.end;
     }
     store.backend.execute(StoreRequest::DeleteSegments { new_start: LogPos(0), queues });
     assert!(!dir.0.join("consumequeue/T").exists() && !dir.0.join("skylark/sums/T").exists());
@@ -158,7 +159,8 @@ fn a_deleted_topic_frees_its_files_and_keeps_its_offsets() {
 
 #[test]
 fn preallocation_step_grows_with_the_log() {
-    let (dir, mib) = (TempDir::new(), |at: u64| LogPos(at << 20));
+    let dir = TempDir::new();
+    let mib = |at: u64| LogPos(at << 20);
     let store = open_with(&dir.0, 64 << 20);
     for (wanted, allocated) in [(1, 16), (17, 32), (33, 64), (65, 128)] {
         stored(store.backend.execute(StoreRequest::Preallocate { from: LogPos(0), end: mib(wanted), spare: 0 }))

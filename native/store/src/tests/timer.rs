@@ -35,7 +35,9 @@ fn unit(at: u64) -> TimerLogUnit {
 /// Encodes `count` timer log entries, which refer to the commit log positions `from`, `from + 1` and so on. Returns a
 /// write that appends them at timer log position `end`, and the position of each entry.
 fn units(mut end: u64, from: u64, count: u64) -> (TimerWrite, Vec<u64>) {
-    let (at, mut log, mut positions) = (end, Vec::new(), Vec::new());
+    let at = end;
+    let mut log = Vec::new();
+    let mut positions = Vec::new();
     for n in 0..count {
         end = next_position(end, SEGMENT, &mut log);
         log.extend_from_slice(&unit(from + n).encode());
@@ -148,7 +150,8 @@ fn imported_store_rebuilds_the_wheel_from_the_queue() {
     harness.store.backend.close().expect("closed");
     drop(harness);
     assert!(dir.0.join("timerlog").is_dir() && dir.0.join("config/timercheck").is_file());
-    let (mut file, target) = (Vec::new(), TempDir::new());
+    let mut file = Vec::new();
+    let target = TempDir::new();
     export(&open_with(&dir.0, SIZE), &mut file, DiskGuard::default(), |_, _| ()).expect("exported");
     import(&target.0, &mut &file[..], DelayLevels::default(), DiskGuard::default(), |_, _, _| ()).expect("imported");
     assert!(!target.0.join("timerlog").exists() && target.0.join("config/timercheck").is_file());

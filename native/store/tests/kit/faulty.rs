@@ -70,7 +70,8 @@ impl Faults {
 impl Default for Faults {
     fn default() -> Self {
         let no = || AtomicBool::new(false);
-        let (capacity, calls_left) = (AtomicU64::new(u64::MAX), AtomicU64::new(u64::MAX));
+        let capacity = AtomicU64::new(u64::MAX);
+        let calls_left = AtomicU64::new(u64::MAX);
         let free_bytes = AtomicI64::new(i64::MAX / 2);
         Self {
             capacity,

@@ -68,7 +68,9 @@ pub struct TlsArgs {
 impl TlsArgs {
     pub fn connector(&self) -> Result<Option<Connector>, CommandError> {
         let path = |path: &Option<String>| path.clone().unwrap_or_default();
-        let (trust, cert, key) = (path(&self.tls_ca), path(&self.tls_cert), path(&self.tls_key));
+        let trust = path(&self.tls_ca);
+        let cert = path(&self.tls_cert);
+        let key = path(&self.tls_key);
         Ok(Connector::new(&TlsClient { enable: self.tls, verify: self.tls_verify.unwrap_or(true), trust, cert, key })?)
     }
 }

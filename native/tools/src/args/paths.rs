@@ -40,7 +40,8 @@ fn expand_with(text: &str, home: Option<&str>, exists: impl Fn(&str) -> bool) ->
         let Some(home) = home else {
             return Err(format!("an absolute path, because the home directory that {name} refers to is unknown"));
         };
-        let (expanded, literal) = (format!("{}{rest}", home.trim_end_matches('/')), format!("./{text}"));
+        let expanded = format!("{}{rest}", home.trim_end_matches('/'));
+        let literal = format!("./{text}");
         // A directory that is literally named `~`, as in `./~/data`, may hold a store. If only that path exists, return
         // an error: switching to the expanded path would make the data appear lost.
         if exists(&literal) && !exists(&expanded) {

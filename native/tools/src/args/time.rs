@@ -93,8 +93,12 @@ fn parse_datetime(text: &str) -> Option<i64> {
     let separators = [(4, "-"), (7, "-"), (13, ":"), (16, ":")];
     let well_formed = separators.iter().all(|(at, separator)| text.get(*at..*at + 1) == Some(separator))
         && matches!(text.get(10..11), Some("T" | "t" | " " | "#"));
-    let (year, month, day) = (number(0, 4)?, number(5, 2)?, number(8, 2)?);
-    let (hour, minute, second) = (number(11, 2)?, number(14, 2)?, number(17, 2)?);
+    let year = number(0, 4)?;
+    let month = number(5, 2)?;
+    let day = number(8, 2)?;
+    let hour = number(11, 2)?;
+    let minute = number(14, 2)?;
+    let second = number(17, 2)?;
     let mut rest = text.get(19..)?;
     let local = text.get(10..11) == Some("#");
     let mut ms = 0;
@@ -112,7 +116,8 @@ fn parse_datetime(text: &str) -> Option<i64> {
     let zone = match rest.get(..1)? {
         "Z" | "z" if rest.len() == 1 => 0,
         sign @ ("+" | "-") if rest.len() == 6 && rest.get(3..4) == Some(":") => {
-            let (hours, minutes) = (number(at + 1, 2)?, number(at + 4, 2)?);
+            let hours = number(at + 1, 2)?;
+            let minutes = number(at + 4, 2)?;
             let zone = hours * 60 + minutes;
             if hours > 23 || minutes > 59 {
                 return None;
@@ -138,7 +143,8 @@ mod tests {
 
     #[test]
     fn position_is_a_keyword_or_a_time() {
-        let (first, last) = (StartFrom::First, StartFrom::Last);
+        let first = StartFrom::First;
+        let last = StartFrom::Last;
         let parsed = ["earliest", "first", "latest", "last", "0"].map(parse_position);
         assert_eq!(parsed, [first, first, last, last, StartFrom::Time(Unix(0))].map(Ok));
         assert!(parse_position("yesterday").expect_err("not a time").contains("milliseconds"));
@@ -147,7 +153,8 @@ mod tests {
     #[test]
     fn past_time_is_a_timestamp_or_a_duration() {
         assert_eq!(parse_past_time("1700000000000"), Ok(Unix(1_700_000_000_000)));
-        let (hour, day) = (parse_past_time("1h").expect("a time"), parse_past_time("1d").expect("a time"));
+        let hour = parse_past_time("1h").expect("a time");
+        let day = parse_past_time("1d").expect("a time");
         assert!((hour - day - 23 * 3_600_000).abs() < 60_000);
         for invalid in ["", "h", "yesterday", "-1h", "-1", "1x", "\u{e9}", "1\u{e9}"] {
             assert!(parse_past_time(invalid).expect_err(invalid).contains("milliseconds"), "{invalid}");

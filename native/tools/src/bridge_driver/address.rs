@@ -39,7 +39,9 @@ pub(super) struct WebSocketUrl {
 impl ClusterAddress {
     /// Parses a list of URLs. The error describes the valid values.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let (mut kind, mut namesrvs, mut urls) = (None, Vec::new(), Vec::new());
+        let mut kind = None;
+        let mut namesrvs = Vec::new();
+        let mut urls = Vec::new();
         for item in split_list(text) {
             let (scheme, rest) = item.split_once("://").unwrap_or(("", item));
             let (is_websocket, is_tls) = match (scheme.to_ascii_lowercase().as_str(), kind) {
@@ -76,7 +78,8 @@ fn split_list(text: &str) -> Vec<&str> {
     let has_scheme = |text: &str, schemes: &[&str]| {
         text.trim_start().split_once("://").is_some_and(|(scheme, _)| schemes.contains(&&*scheme.to_ascii_lowercase()))
     };
-    let (mut items, mut start) = (Vec::new(), 0);
+    let mut items = Vec::new();
+    let mut start = 0;
     for (at, _) in text.match_indices([';', ',']) {
         let rest = &text[at + 1..];
         let is_last = rest.trim().is_empty();

@@ -159,7 +159,8 @@ impl Dialer {
 async fn confirm(socket: &mut Socket) -> io::Result<WebSocket> {
     // If the relay has closed the connection already, its reason is more useful than the error of this write.
     let _ = socket.write_all(&ws::client_ping()).await.and(socket.flush().await);
-    let (mut websocket, mut bytes) = (WebSocket::client(), [0; 256]);
+    let mut websocket = WebSocket::client();
+    let mut bytes = [0; 256];
     let len = socket.read(&mut bytes).await?;
     if websocket.decode(&mut bytes[..len]) > 0 {
         return Err(io::Error::other("the server does not speak RocketMQ's protocol; check the URL's path"));

@@ -130,7 +130,8 @@ impl RunningBridge {
 
     /// Returns each local topic that receives a whole remote topic, with the brokers that it replaces after a drain.
     pub fn brokers_to_replace(&self) -> Vec<(String, Vec<(String, u64)>)> {
-        let (state, now) = (self.0.lock(), self.0.clock.now().wall);
+        let state = self.0.lock();
+        let now = self.0.clock.now().wall;
         let mappings = state.machine.config().inbound.iter().filter(|mapping| mapping.source.lite.is_none());
         let topics = mappings.map(|mapping| {
             let (brokers, replaced) = state.machine.remote_brokers(&mapping.source.topic);
@@ -225,7 +226,8 @@ impl Shared {
             Ok(dialed) => dialed,
             Err(reason) => return self.with(|state, now| state.machine.handle_link_failed(now, link, &reason)),
         };
-        let ((queue, frames), (open, closed)) = (mpsc::unbounded_channel(), oneshot::channel());
+        let (queue, frames) = mpsc::unbounded_channel();
+        let (open, closed) = oneshot::channel();
         let conn = self.with(|state, now| {
             state.last_conn += 1;
             let conn = ConnId(state.last_conn);

@@ -42,7 +42,9 @@ impl StatusLog {
         for (log, topic) in self.topics.iter_mut().zip(&status.topics) {
             let Some(line) = log.next_line(now, topic) else { continue };
             let BridgedTopic { source, lag, copied, exactly_once, .. } = topic;
-            let (bridge, direction, state) = (&status.name, topic.direction.name(), topic.state.name());
+            let bridge = &status.name;
+            let direction = topic.direction.name();
+            let state = topic.state.name();
             match line {
                 Line::Started => info!(%bridge, %direction, %source, lag, exactly_once, "started copying a topic"),
                 Line::Failed => {
@@ -82,7 +84,8 @@ impl TopicLog {
                 Line::Progress { per_second: topic.copied.saturating_sub(copied) * 1000 / now.ms_since(since) }
             }
         };
-        (self.state, self.logged_at) = (topic.state, now);
+        self.state = topic.state;
+        self.logged_at = now;
         self.error.clone_from(&topic.error);
         Some(line)
     }
@@ -115,7 +118,8 @@ mod tests {
             (111, Synced, "c", 0, Some(Line::CaughtUp)),
             (112, Synced, "c", 0, None),
         ] {
-            let (error, age_ms) = (Some(error.into()), Some(age_seconds * 1000));
+            let error = Some(error.into());
+            let age_ms = Some(age_seconds * 1000);
             let topic = BridgedTopic { state, error, age_ms, copied: 7 * second, ..BridgedTopic::default() };
             assert_eq!(log.next_line(Instant(second * 1_000_000), &topic), expected, "at {second} s");
         }

@@ -52,7 +52,8 @@ async fn watch<B>(
         }
     }
     let percent = disk_limit::percent(&config.retention);
-    let (mut start, mut last_growth) = (None, 0);
+    let mut start = None;
+    let mut last_growth = 0;
     loop {
         // The load itself reports a broker that does not respond.
         if let Some((space, log_bytes)) =

@@ -56,7 +56,8 @@ pub struct Drain {
 
 impl Drain {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
-        let (broker, progress) = (&self.broker, Progress::default());
+        let broker = &self.broker;
+        let progress = Progress::default();
         let cluster = self.scope.discover(&[], None).await?;
         let mut report = DrainReport::default();
         if self.undo {
@@ -232,7 +233,8 @@ impl DrainHost for Progress {
     }
 
     fn report(&self, activity: &str) {
-        let (mut last, (changed, unchanged)) = (self.0.borrow_mut(), PROGRESS_INTERVALS);
+        let mut last = self.0.borrow_mut();
+        let (changed, unchanged) = PROGRESS_INTERVALS;
         if last.as_ref().is_none_or(|(at, text)| at.elapsed() >= if text == activity { unchanged } else { changed }) {
             print_notes(activity.lines().map(String::from).collect());
             *last = Some((Instant::now(), activity.into()));

@@ -120,7 +120,9 @@ impl DescribeEdge {
         let cluster = self.scope.discover_all(&[], None).await?;
         let state = self.owner.select(&cluster, Some(&self.name)).await?.remove(0);
         self.scope.report(&cluster, state.to_json(), || {
-            let (edge, report, mut fields) = (&state.edge, &state.edge.report, Table::default());
+            let edge = &state.edge;
+            let report = &state.edge.report;
+            let mut fields = Table::default();
             fields.field("Edge", &report.name);
             fields.field("Owner", owner_name(&state));
             fields.field("Health", health_cell(edge.health));
@@ -134,7 +136,8 @@ impl DescribeEdge {
             fields.print();
             let status = BridgeStatus { name: self.name, remote: String::new(), topics: report.topics.clone() };
             bridges::table(&[&status]).print_section();
-            let (shown, total) = (report.topics.len(), report.topic_count as usize);
+            let shown = report.topics.len();
+            let total = report.topic_count as usize;
             if shown < total {
                 let note = format!("listed {shown} of {total} mappings; run `skylark status` at the edge to see all");
                 print_notes(vec![note]);

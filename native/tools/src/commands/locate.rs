@@ -35,7 +35,8 @@ pub struct Where {
 
 impl Where {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
-        let (topic, searched) = (self.topic.as_deref(), Counter::new(0_u64));
+        let topic = self.topic.as_deref();
+        let searched = Counter::new(0_u64);
         let cluster = self.scope.discover_all(&[], topic).await?;
         let by_id = cluster.find_by_offset_id(&self.key).await;
         let key = by_id.as_ref().map_or(&self.key, |copy| &copy.id);
@@ -47,7 +48,8 @@ impl Where {
         })
         .await?;
         stored.extend(by_id.filter(|copy| copy.id.eq_ignore_ascii_case(&self.key) && !stored.contains(copy)));
-        let (omitted, mut messages) = (stored.len().saturating_sub(MAX_MESSAGES), Vec::new());
+        let omitted = stored.len().saturating_sub(MAX_MESSAGES);
+        let mut messages = Vec::new();
         for copy in &stored[omitted..] {
             let groups =
                 with_progress(cluster.outcomes(copy), || format!("following message {}", messages.len() + 1)).await;
@@ -76,7 +78,8 @@ impl Where {
             {
                 return Err(not_found(&cluster, "topic", topic));
             }
-            let (key, place) = (&self.key, topic.map_or_else(|| pluralize(searched.get(), "topic"), String::from));
+            let key = &self.key;
+            let place = topic.map_or_else(|| pluralize(searched.get(), "topic"), String::from);
             let reason = format!(
                 "no message in {place} has the key or ID '{key}'; keys must match exactly, and retention deletes old messages"
             );

@@ -176,7 +176,9 @@ impl Produce {
         let mut lines = Lines::new(BufReader::new(tokio::io::stdin()));
         // The futures are first polled in push order, so messages are sent and printed in input order.
         let mut sending = FuturesOrdered::new();
-        let (mut sent, mut result, mut reading) = (0, Ok(()), true);
+        let mut sent = 0;
+        let mut result = Ok(());
+        let mut reading = true;
         while reading || !sending.is_empty() {
             tokio::select! {
                 biased;

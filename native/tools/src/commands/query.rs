@@ -55,7 +55,8 @@ pub(super) fn parse_bound(text: &str) -> Result<Unix, String> {
 
 impl Query {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
-        let (from, to) = (self.from, self.to);
+        let from = self.from;
+        let to = self.to;
         if from > to {
             return Err(CommandError::Usage("--from must not be later than --to".to_owned()));
         }
@@ -73,7 +74,8 @@ impl Query {
             }
         }
         if messages.is_empty() {
-            let (key, topic) = (&self.key, self.topic.get());
+            let key = &self.key;
+            let topic = self.topic.get();
             let reason = format!(
                 "no message with key '{key}' found in topic '{topic}'; keys must match exactly and are case-sensitive, and only `skylark where` finds scheduled and uncommitted messages"
             );

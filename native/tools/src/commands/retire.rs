@@ -41,7 +41,8 @@ pub(super) fn parse_name(name: &str) -> Result<String, String> {
 
 impl Retire {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
-        let (broker, dry_run) = (&self.broker, self.confirmation.dry_run);
+        let broker = &self.broker;
+        let dry_run = self.confirmation.dry_run;
         let cluster = self.scope.discover(&[], None).await?;
         let plan = cluster.plan_retirement(broker).await?;
         self.scope.check_plan(&cluster, false)?;
@@ -114,7 +115,8 @@ fn describe(plan: &Retirement, offline: &[&str]) -> String {
     let mut sentences =
         vec![format!("{subject}. Bridges stop waiting for it, and its unread messages are never delivered.")];
     if !offline.is_empty() {
-        let (count, names) = (pluralize(offline.len(), "offline edge"), offline[..offline.len().min(10)].join(", "));
+        let count = pluralize(offline.len(), "offline edge");
+        let names = offline[..offline.len().min(10)].join(", ");
         sentences.push(format!("{count} may not have read them, including {}.", names.escape_debug()));
     }
     if plan.abandoned.is_none() {

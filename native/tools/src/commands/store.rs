@@ -146,7 +146,8 @@ fn partial_path(path: &Path) -> PathBuf {
 
 /// Returns a callback that prints progress to stderr once per second, starting after the first second.
 fn progress_reporter() -> impl FnMut(&str, u64, u64) {
-    let (started, mut last_report) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut last_report = 0;
     move |phase, done, total| {
         let seconds = started.elapsed().as_secs();
         if seconds > last_report {

@@ -344,7 +344,8 @@ impl Target {
 
     /// Consuming needs `Sub` on a group too, and the tools group has no offsets that an application depends on.
     async fn grant_console(&self, source_ips: &[String]) -> Result<(), CommandError> {
-        let (invocation, mut servers) = (self.scope.invocation(Tcp)?, Vec::new());
+        let invocation = self.scope.invocation(Tcp)?;
+        let mut servers = Vec::new();
         for (resource, actions) in [
             ("Cluster:*", "Get List"),
             ("Group:*", "Get List"),
@@ -391,7 +392,8 @@ fn print_user(user: &operator::User, brokers: &[String]) {
 
 impl DeleteUser {
     async fn run(self) -> Result<(), CommandError> {
-        let (Target { name, scope }, dry_run) = (&self.target, self.confirmation.dry_run);
+        let Target { name, scope } = &self.target;
+        let dry_run = self.confirmation.dry_run;
         let cluster = scope.discover(&[], None).await?;
         let users = cluster.users(Some(name)).await;
         if users.is_empty() && !scope.invocation(Tcp)?.has_user(name).await? {

@@ -165,7 +165,9 @@ impl WebSocket {
             }
             OpCode::Control(_) => return Err(CloseCode::Protocol),
         };
-        (self.mask, self.mask_offset, self.remaining) = (header.mask.unwrap_or_default(), 0, len);
+        self.mask = header.mask.unwrap_or_default();
+        self.mask_offset = 0;
+        self.remaining = len;
         Ok(consumed)
     }
 
@@ -289,7 +291,8 @@ mod tests {
 
     /// Decodes `wire` in chunks of `step` bytes. Returns the payload, the queued control frames and the close code.
     fn decoded(wire: &[u8], step: usize) -> (Vec<u8>, Vec<u8>, Option<CloseCode>) {
-        let (mut socket, mut out) = (WebSocket::default(), Vec::new());
+        let mut socket = WebSocket::default();
+        let mut out = Vec::new();
         for chunk in wire.chunks(step) {
             let mut chunk = chunk.to_vec();
             let len = socket.decode(&mut chunk);
@@ -300,7 +303,8 @@ mod tests {
 
     #[test]
     fn decoding_is_independent_of_read_size() {
-        let (first, second): (Vec<u8>, Vec<u8>) = ((0..=255).cycle().take(5000).collect(), b"end".to_vec());
+        let first: Vec<u8> = (0..=255).cycle().take(5000).collect();
+        let second: Vec<u8> = b"end".to_vec();
         let mut wire = masked(0x02, &first);
         wire.extend(masked(0x89, b"hi")); // a ping inside a fragmented message
         wire.extend(masked(0x80, &second));
@@ -363,7 +367,8 @@ mod tests {
 
     #[test]
     fn progress_is_reported_only_within_a_slow_message() {
-        let (mut socket, start) = (WebSocket::default(), Instant::now());
+        let mut socket = WebSocket::default();
+        let start = Instant::now();
         let mut read_at = |bytes: &[u8], seconds| {
             socket.decode(&mut bytes.to_vec());
             socket.report_progress(start + Duration::from_secs(seconds));

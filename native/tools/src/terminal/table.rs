@@ -168,7 +168,8 @@ impl Table {
         }
         let line = |row: &Vec<Cell>| {
             let cells = row.iter().zip(&columns).map(|(cell, &(width, is_numeric))| {
-                let (text, padding) = (cell.tone.paint_if(color, &cell.text), " ".repeat(width - cell.text.width()));
+                let text = cell.tone.paint_if(color, &cell.text);
+                let padding = " ".repeat(width - cell.text.width());
                 if is_numeric { padding + &text } else { text + &padding }
             });
             cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()

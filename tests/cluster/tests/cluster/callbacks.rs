@@ -13,7 +13,8 @@ fn cluster() -> (World, usize) {
     let mut world = World::new();
     world.namesrv();
     world.broker(&NAMESRV, |config| {
-        (config.transaction_timeout, config.transaction_check_interval) = (1_000, 1_000);
+        config.transaction_timeout = 1_000;
+        config.transaction_check_interval = 1_000;
         config.transaction_check_max = 6;
     });
     world.run(1_000);
@@ -59,7 +60,8 @@ fn transaction_checks_go_to_another_producer_once_the_sender_is_gone() {
 /// Subscribes `responder`, and sends a request from a new client whose connection to the broker is already open.
 /// Returns that client and the request as `responder` received it.
 fn first_request(world: &mut World, responder: usize) -> (usize, Message) {
-    let (requester, now) = (world.client(&NAMESRV), world.now);
+    let requester = world.client(&NAMESRV);
+    let now = world.now;
     world.as_client(responder).subscribe(now, "G", "T", SubscribeOptions::default()).expect("subscribed");
     world.as_client(requester).admin(now, AdminRequest::TopicStats { topic: "T".into() }).expect("accepted");
     world.run(1_000);
@@ -74,7 +76,8 @@ fn first_request(world: &mut World, responder: usize) -> (usize, Message) {
 
 fn start_reply(world: &mut World, responder: usize, request: &Message) {
     let (reply, queue) = request.answer("pong").expect("the message is a request");
-    let (now, options) = (world.now, SendOptions { queue: Some(queue), ..SendOptions::default() });
+    let now = world.now;
+    let options = SendOptions { queue: Some(queue), ..SendOptions::default() };
     world.as_client(responder).send(now, "P", reply, &options).expect("accepted");
 }
 

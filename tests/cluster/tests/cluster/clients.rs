@@ -129,7 +129,8 @@ fn broker_checks_unresolved_transaction() {
 #[test]
 fn transaction_check_goes_to_another_producer_of_group() {
     let (mut world, [departed, successor]) = cluster(|config| {
-        (config.transaction_timeout, config.transaction_check_interval) = (300, 300);
+        config.transaction_timeout = 300;
+        config.transaction_check_interval = 300;
     });
     send(&mut world, departed, OutgoingMessage::new("T", "half").half("Q"));
     let now = world.now;
@@ -189,7 +190,8 @@ fn timer_message_can_be_recalled() {
             _ => None,
         })
         .collect();
-    let (topic, broker) = ("T".into(), sent[1].queue.broker.to_string());
+    let topic = "T".into();
+    let broker = sent[1].queue.broker.to_string();
     assert_eq!(admin(&mut world, producer, AdminRequest::Recall { topic, broker, handle: handles[1].clone() }), Ok(()));
     world.run(60_000);
     assert_eq!(received(&mut world, consumer), ["stays"]);
@@ -248,7 +250,8 @@ fn sql_filter_selects_messages() {
     }
     world.run(1_000);
     assert_eq!(received(&mut world, consumer), ["apple"]);
-    let (now, empty) = (world.now, SubscribeOptions { tags: " ".into(), sql: true, ..from_first() });
+    let now = world.now;
+    let empty = SubscribeOptions { tags: " ".into(), sql: true, ..from_first() };
     let error = world.as_client(consumer).subscribe(now, "H", "T", empty).expect_err("the expression is empty");
     assert!(error.to_string().contains("price > 5"), "{error}");
 }
@@ -268,7 +271,8 @@ fn clients_respect_queue_counts_and_permissions() {
             TopicConfig { name: "T".into(), read_queues: read, write_queues: write, perm, ..replication::topic() };
         world.request(broker, Request::UpdateTopic { config });
         world.run(1_000);
-        let (producer, consumer) = (world.client(&names), world.client(&names));
+        let producer = world.client(&names);
+        let consumer = world.client(&names);
         let id = subscribe(&mut world, consumer, "G", from_first());
         let now = world.now;
         for _ in 0..12 {
@@ -477,8 +481,8 @@ fn order_is_preserved_within_queue_only() {
     let now = world.now;
     for n in 0..8 {
         let queue = MessageQueue { topic: "T".into(), broker: "broker-1".into(), id: n % 2 };
-        let (message, options) =
-            (OutgoingMessage::new("T", format!("{n}")), SendOptions { queue: Some(queue), ..SendOptions::default() });
+        let message = OutgoingMessage::new("T", format!("{n}"));
+        let options = SendOptions { queue: Some(queue), ..SendOptions::default() };
         world.as_client(producer).send(now, "P", message, &options).expect("accepted");
     }
     world.run(1_000);

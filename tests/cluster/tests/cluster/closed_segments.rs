@@ -13,7 +13,8 @@ const SEGMENT: u64 = 256 << 20;
 
 fn close_each_minute(config: &mut BrokerConfig) {
     config.segment_size = Some(SEGMENT);
-    (config.retention.reserved_hours, config.retention.min_open_ms) = (Some(0), 60_000);
+    config.retention.reserved_hours = Some(0);
+    config.retention.min_open_ms = 60_000;
     config.max_gap = 1 << 20;
 }
 
@@ -39,7 +40,9 @@ fn sync_slave_stays_in_sync_across_a_closed_segment() {
     assert_eq!(read(&mut world, slave, "T").len(), count);
 
     let late = world.broker(&[0], |config| {
-        (config.name, config.role, config.id) = ("m".into(), Role::Slave, 2);
+        config.name = "m".into();
+        config.role = Role::Slave;
+        config.id = 2;
         close_each_minute(config);
     });
     world.run(15_000);

@@ -106,7 +106,8 @@ impl Member {
     }
 
     fn nack(self, world: &mut World, message: &Message, retries: Option<u32>) {
-        let (now, policy) = (world.now, RetryPolicy { delay: Some(1_000), retries });
+        let now = world.now;
+        let policy = RetryPolicy { delay: Some(1_000), retries };
         world.as_client(self.client).nack_with(now, self.consumer, &message.queue, message.offset, policy, "");
     }
 
@@ -342,7 +343,8 @@ fn popped_message_that_is_released_uses_no_retry() {
 }
 
 fn put_many(world: &mut World, count: usize) {
-    let (producer, now) = (world.client(&[NAMESRV]), world.now);
+    let producer = world.client(&[NAMESRV]);
+    let now = world.now;
     let messages = vec![OutgoingMessage::new("T", "later"); count];
     world.as_client(producer).send_batch(now, "P", &messages, &SendOptions::default()).expect("accepted");
     world.run(1_000);

@@ -15,7 +15,8 @@ use crate::{consume, send_many, sent};
 
 /// Queries a NameServer for the route of a topic. Returns `None` if the NameServer has none.
 fn route(world: &mut World, namesrv: usize, topic: &str) -> Option<TopicRoute> {
-    let (client, now) = (world.client(&[namesrv]), world.now);
+    let client = world.client(&[namesrv]);
+    let now = world.now;
     let request_id = world.as_client(client).admin(now, AdminRequest::Route { topic: topic.into() }).expect("accepted");
     world.run(100);
     let response = world.events.iter().find_map(|(_, event)| match event {
@@ -103,7 +104,9 @@ fn cluster_works_with_one_of_three_name_servers() {
     world.run(1_000);
     world.kill(names[0]);
     world.kill(names[1]);
-    let (producer, consumer, now) = (world.client(&names), world.client(&names), world.now);
+    let producer = world.client(&names);
+    let consumer = world.client(&names);
+    let now = world.now;
     let options = SubscribeOptions { from: StartFrom::First, ..SubscribeOptions::default() };
     world.as_client(consumer).subscribe(now, "G", "T", options).expect("subscribed");
     send_many(&mut world, before, "T", 8..16);
@@ -151,7 +154,8 @@ fn broker_failure_does_not_block_other_queues() {
     let mut world = World::new();
     let names = [world.namesrv()];
     let brokers = [(); 3].map(|()| world.broker(&names, |_| {}));
-    let (producer, consumer) = (world.client(&names), world.client(&names));
+    let producer = world.client(&names);
+    let consumer = world.client(&names);
     world.run(1_000);
     let now = world.now;
     let options = SubscribeOptions { from: StartFrom::First, ..SubscribeOptions::default() };

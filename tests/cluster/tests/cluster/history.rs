@@ -34,7 +34,8 @@ fn run_traffic(world: &mut World, master: usize, sent: &mut i64, seconds: u64) {
         world.request(master, Request::Send(message("T", b"x")));
         *sent += 1;
         world.run(100);
-        let (queue, offset) = (QueueRef { topic: "T", queue_id: 0 }, (*sent - 2).max(0));
+        let queue = QueueRef { topic: "T", queue_id: 0 };
+        let offset = (*sent - 2).max(0);
         world.request(master, Request::UpdateOffset { group: "G", queue, offset, last_read: None });
         world.run(900);
     }
@@ -51,7 +52,8 @@ fn raft_group(world: &mut World) -> (usize, [usize; 2]) {
 
 #[test]
 fn new_leader_has_the_history_from_before_the_failover() {
-    let (mut world, mut sent) = (World::new(), 1);
+    let mut world = World::new();
+    let mut sent = 1;
     let (leader, followers) = raft_group(&mut world);
     run_traffic(&mut world, leader, &mut sent, 30);
     let before = history(&mut world, leader);
@@ -62,12 +64,14 @@ fn new_leader_has_the_history_from_before_the_failover() {
     run_traffic(&mut world, next, &mut sent, 15);
     let after = history(&mut world, next);
     for pointer in ["/in", "/topics/T", "/lag", "/groups/G/0", "/groups/G/1"] {
-        let (before, after) = (series(&before, pointer), series(&after, pointer));
+        let before = series(&before, pointer);
+        let after = series(&after, pointer);
         assert!(after.starts_with(&before) && before[4] > 0, "{pointer}: {before:?}, {after:?}");
         assert!(after.iter().all(|count| *count <= 6) && after.last() == before.last(), "{pointer}: {after:?}");
     }
     assert_eq!(after["totals"]["in"], sent);
-    let (old_id, new_id) = (&before["replication"]["nodeId"], &after["replication"]["nodeId"]);
+    let old_id = &before["replication"]["nodeId"];
+    let new_id = &after["replication"]["nodeId"];
     assert_eq!(events(&after, "leader"), [old_id.clone(), new_id.clone()]);
     assert_eq!((events(&after, "replicaDown"), events(&after, "replicaUp")), (vec![old_id.clone()], vec![]));
     let dead = &after["replication"]["members"][leader - 1];
@@ -77,7 +81,8 @@ fn new_leader_has_the_history_from_before_the_failover() {
 
 #[test]
 fn catch_up_of_a_follower_is_not_traffic() {
-    let (mut world, mut sent) = (World::new(), 1);
+    let mut world = World::new();
+    let mut sent = 1;
     let (leader, [follower, other]) = raft_group(&mut world);
     run_traffic(&mut world, leader, &mut sent, 15);
     world.isolate(follower, &[leader, other]);
@@ -95,7 +100,8 @@ fn catch_up_of_a_follower_is_not_traffic() {
 
 #[test]
 fn catch_up_of_a_slave_is_not_traffic() {
-    let ((mut world, master, slave), mut sent) = (pair(Role::AsyncMaster, 1), 1);
+    let (mut world, master, slave) = pair(Role::AsyncMaster, 1);
+    let mut sent = 1;
     run_traffic(&mut world, master, &mut sent, 15);
     world.isolate(slave, &[master]);
     run_traffic(&mut world, master, &mut sent, 60);
@@ -127,7 +133,8 @@ fn replicas_do_not_count_an_offset_reset_as_consumption() {
         world.request(master, Request::Pull(pull));
         world.run(15_000);
         let history = history(&mut world, replica);
-        let (lag, consumed) = (series(&history, "/lag"), series(&history, "/groups/G/1"));
+        let lag = series(&history, "/lag");
+        let consumed = series(&history, "/groups/G/1");
         assert!(lag.contains(&102) && lag.last() == Some(&0), "{lag:?}");
         assert!(matches!(consumed.iter().max(), Some(3..=6)), "{consumed:?}");
         assert_eq!(events(&history, "offsetReset").len(), usize::from(history["replication"]["mode"] == "raft"));

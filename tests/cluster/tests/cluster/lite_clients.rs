@@ -162,7 +162,8 @@ fn lite_topic_is_written_and_read_in_order_through_a_raft_failover() {
     world.run(5_000);
     let (leader, _) = raft::send(&mut world, &members, b"creates the topic").expect("a leader is elected");
     world.run(1_000);
-    let (producer, client) = (world.client_with(&[0], |config| config.send_timeout = 20_000), world.client(&[0]));
+    let producer = world.client_with(&[0], |config| config.send_timeout = 20_000);
+    let client = world.client(&[0]);
     let reader = read(&mut world, client, "a", (StartFrom::First, None), "*");
     for n in 0..40 {
         if n == 20 {
@@ -237,7 +238,8 @@ fn clients_that_start_during_an_outage_wait_for_the_broker_of_a_lite_topic() {
         }
         world.isolate(1, &[0]);
         world.run(1_000);
-        let (producer, client) = (world.client_with(&[0], |config| config.send_timeout = 60_000), world.client(&[0]));
+        let producer = world.client_with(&[0], |config| config.send_timeout = 60_000);
+        let client = world.client(&[0]);
         let now = world.now;
         world.as_client(producer).send(now, "P", message("a1"), &SendOptions::default()).expect("accepted");
         let reader = read(&mut world, client, "a", (StartFrom::First, None), "*");
@@ -274,13 +276,15 @@ fn failed_lite_message_blocks_its_lite_topic_until_it_is_dead_lettered() {
     let mut world = cluster();
     send(&mut world, &["a0", "a1"]);
     let member = join(&mut world, &["a"]);
-    let (first, now) = (member.expect(&mut world, "a0", 0), world.now);
+    let first = member.expect(&mut world, "a0", 0);
+    let now = world.now;
     world.as_client(member.0).suspend(now, member.1, &first.queue, first.offset, 5_000);
     for retries in 0..2 {
         world.run(4_500);
         assert_eq!(member.take(&mut world), []);
         world.run(1_500);
-        let (again, now) = (member.expect(&mut world, "a0", retries), world.now);
+        let again = member.expect(&mut world, "a0", retries);
+        let now = world.now;
         let policy = RetryPolicy { delay: Some(5_000), retries: Some(1) };
         world.as_client(member.0).nack_with(now, member.1, &again.queue, again.offset, policy, "");
     }
@@ -304,7 +308,8 @@ fn lite_group_continues_after_a_reconnect_and_hands_over_on_close() {
     member.ack(&mut world, &again[0]);
     member.expect(&mut world, "a1", 0);
 
-    let (successor, now) = (join(&mut world, &["a"]), world.now);
+    let successor = join(&mut world, &["a"]);
+    let now = world.now;
     world.as_client(member.0).unsubscribe(now, member.1);
     world.run(1_000);
     assert!(world.events.contains(&(member.0, Event::Unsubscribed { consumer: member.1 })));
@@ -315,7 +320,8 @@ fn lite_group_continues_after_a_reconnect_and_hands_over_on_close() {
 fn exclusive_group_tells_the_previous_subscriber_of_a_takeover() {
     let mut world = cluster();
     configure_group(&mut world, r#""+lite.sub.model":"Exclusive""#);
-    let (old, new) = (join(&mut world, &["a", "b"]), join(&mut world, &["a"]));
+    let old = join(&mut world, &["a", "b"]);
+    let new = join(&mut world, &["a"]);
     world.run(100_000);
     let notices: Vec<_> =
         world.events.iter().filter(|(_, event)| matches!(event, Event::LiteUnsubscribed { .. })).collect();
@@ -375,7 +381,8 @@ fn lite_group_member_needs_permission_only_for_the_group_and_its_lite_topics() {
         let first = member.expect(&mut world, "a0", 0);
         // The client renews the held message, dead-letters it, acks the next one and leaves.
         world.run(100_000);
-        let (now, policy) = (world.now, RetryPolicy { delay: None, retries: Some(0) });
+        let now = world.now;
+        let policy = RetryPolicy { delay: None, retries: Some(0) };
         world.as_client(client).nack_with(now, member.1, &first.queue, first.offset, policy, "");
         world.run(200);
         assert_eq!(member.drain(&mut world), ["a1@1"]);
@@ -467,7 +474,10 @@ fn reader_needs_no_new_pull_for_each_message() {
 
 #[test]
 fn reader_that_a_quota_keeps_behind_reports_it_once() {
-    let mut world = cluster_with(|config| (config.client_quota.messages, config.max_transfer_count) = (5, 5));
+    let mut world = cluster_with(|config| {
+        config.client_quota.messages = 5;
+        config.max_transfer_count = 5;
+    });
     for _ in 0..150 {
         send(&mut world, &["a"]);
     }

@@ -20,7 +20,9 @@ fn call(world: &mut World, broker: usize, request: Request<'_>) {
 fn pop(world: &mut World, broker: usize) -> (Vec<String>, String) {
     let join = br#"{"subscriptionSet":[{"action":"COMPLETE_ADD","clientId":"c","group":"G","topic":"T"}]}"#;
     call(world, broker, Request::Lite(Lite::Subscribe { changes: Body(join) }));
-    let (client, born_at, attempt) = ("c", None, None);
+    let client = "c";
+    let born_at = None;
+    let attempt = None;
     let pop =
         Lite::Receive { client, group: "G", topic: "T", max: 32, invisible_ms: 60_000, poll_ms: 0, born_at, attempt };
     let Some(Reply::Generic(response)) = world.request(broker, Request::Lite(pop)) else { panic!("no pop response") };

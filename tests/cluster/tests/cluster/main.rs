@@ -46,7 +46,8 @@ fn sent(world: &World) -> Vec<(String, i32, i64)> {
 
 /// Acks all delivered messages and appends their bodies to `into`, per client and in delivery order.
 fn consume(world: &mut World, into: &mut BTreeMap<usize, Vec<String>>) {
-    let (now, events) = (world.now, std::mem::take(&mut world.events));
+    let now = world.now;
+    let events = std::mem::take(&mut world.events);
     for (client, event) in events {
         if let Event::Messages { consumer, queue, batch } = event {
             for message in batch {
@@ -76,7 +77,8 @@ fn messages_flow_from_producer_to_consumer() {
     world.run(1_000);
     assert_eq!(world.server_events.iter().filter(|event| matches!(event, ServerEvent::Registered { .. })).count(), 2);
 
-    let (producer, consumer) = (world.client(&names), world.client(&names));
+    let producer = world.client(&names);
+    let consumer = world.client(&names);
     let now = world.now;
     let options = SubscribeOptions { from: StartFrom::First, ..SubscribeOptions::default() };
     world.as_client(consumer).subscribe(now, "G", "T", options).expect("subscribed");
@@ -102,7 +104,10 @@ fn duplicate_broker_name_is_refused_until_free() {
     let names = [world.namesrv(), world.namesrv()];
     let first = world.broker(&names, |config| config.name = "broker-a".into());
     world.run(1_000);
-    let second = world.broker(&names, |config| (config.name, config.cluster) = ("broker-a".into(), "other".into()));
+    let second = world.broker(&names, |config| {
+        config.name = "broker-a".into();
+        config.cluster = "other".into();
+    });
     let producer = world.client(&names);
     world.run(100_000);
     let failures = |world: &World| {
@@ -136,7 +141,8 @@ fn ordered_topic_stays_ordered_regardless_of_namesrv_config() {
     let names = [world.namesrv()];
     let broker = world.broker(&names, |_| {});
     world.run(1_000);
-    let (now, call) = (world.now, Call::new(ConnId(u64::MAX), 1));
+    let now = world.now;
+    let call = Call::new(ConnId(u64::MAX), 1);
     let key = Namesrv::PutKv { namespace: "ORDER_TOPIC_CONFIG", key: "named", value: "broker-1:4" };
     let Some(Node::NameServer(namesrv)) = &mut world.nodes[names[0]] else { panic!("no NameServer") };
     assert_eq!(namesrv.handle_request(now, call, Request::Namesrv(key)), Admission::Accepted);
@@ -189,7 +195,8 @@ fn producers_fill_queues_evenly_and_nacked_message_is_redelivered() {
     let mut world = World::new();
     let names = [world.namesrv()];
     world.broker(&names, |_| {});
-    let (producers, consumers) = ([(); 3].map(|()| world.client(&names)), [(); 3].map(|()| world.client(&names)));
+    let producers = [(); 3].map(|()| world.client(&names));
+    let consumers = [(); 3].map(|()| world.client(&names));
     world.run(1_000);
     for member in consumers {
         let now = world.now;
@@ -207,10 +214,12 @@ fn producers_fill_queues_evenly_and_nacked_message_is_redelivered() {
         *queues.entry(queue).or_default() += 1;
     }
     assert!(queues.len() == 8 && queues.values().all(|count| *count == 6), "{queues:?}");
-    let (mut seen, mut retried) = (BTreeMap::<String, Vec<i32>>::new(), false);
+    let mut seen = BTreeMap::<String, Vec<i32>>::new();
+    let mut retried = false;
     for _ in 0..60 {
         world.run(1_000);
-        let (now, events) = (world.now, std::mem::take(&mut world.events));
+        let now = world.now;
+        let events = std::mem::take(&mut world.events);
         for (client, event) in events {
             let Event::Messages { consumer, queue, batch } = event else { continue };
             for message in batch {
@@ -236,7 +245,9 @@ fn consumers_rebalance_after_one_dies() {
     let mut world = World::new();
     let names = [world.namesrv()];
     world.broker(&names, |_| {});
-    let (producer, first, second) = (world.client(&names), world.client(&names), world.client(&names));
+    let producer = world.client(&names);
+    let first = world.client(&names);
+    let second = world.client(&names);
     world.run(1_000);
     send_many(&mut world, producer, "T", 0..1);
     world.run(1_000);
@@ -271,7 +282,8 @@ fn tag_filter_delivers_only_matching_messages() {
     let mut world = World::new();
     let names = [world.namesrv()];
     world.broker(&names, |_| {});
-    let (producer, consumer) = (world.client(&names), world.client(&names));
+    let producer = world.client(&names);
+    let consumer = world.client(&names);
     world.run(1_000);
     send_many(&mut world, producer, "T", 0..50);
     world.run(1_000);
@@ -306,7 +318,8 @@ fn delayed_messages_are_delivered_on_time() {
     let mut world = World::new();
     let names = [world.namesrv()];
     world.broker(&names, |_| {});
-    let (producer, consumer) = (world.client(&names), world.client(&names));
+    let producer = world.client(&names);
+    let consumer = world.client(&names);
     world.run(1_000);
     let now = world.now;
     let options = SubscribeOptions { from: StartFrom::First, ..SubscribeOptions::default() };
@@ -314,13 +327,15 @@ fn delayed_messages_are_delivered_on_time() {
     world.run(30_000);
     let sent_at = world.now.wall;
     for body in ["level 3", "level 1", "at", "far", "delay"] {
-        let (now, (_, message)) = (world.now, delayed_message(&world, body));
+        let now = world.now;
+        let (_, message) = delayed_message(&world, body);
         world.as_client(producer).send(now, "P", message, &SendOptions::default()).expect("accepted");
     }
     let mut received = Vec::new();
     for _ in 0..62 {
         world.run(60_000);
-        let (now, events) = (world.now, std::mem::take(&mut world.events));
+        let now = world.now;
+        let events = std::mem::take(&mut world.events);
         for (client, event) in events {
             if let Event::Messages { consumer, queue, batch } = event {
                 for message in batch {
@@ -386,7 +401,8 @@ fn sends_to_a_new_topic_wait_through_a_restart_of_all_servers() {
     world.run(1_000);
     let send_for = |world: &mut World, seconds: u64| {
         for _ in 0..20 * seconds {
-            let (now, options) = (world.now, SendOptions { timeout: Some(30_000), ..SendOptions::default() });
+            let now = world.now;
+            let options = SendOptions { timeout: Some(30_000), ..SendOptions::default() };
             world.as_client(producer).send(now, "P", OutgoingMessage::new("T", "x"), &options).expect("accepted");
             world.run(50);
         }
@@ -408,7 +424,9 @@ fn broadcast_consumers_read_everything_and_store_no_offsets() {
     let mut world = World::new();
     let names = [world.namesrv()];
     let broker = world.broker(&names, |_| {});
-    let (producer, first, second) = (world.client(&names), world.client(&names), world.client(&names));
+    let producer = world.client(&names);
+    let first = world.client(&names);
+    let second = world.client(&names);
     world.run(1_000);
     send_many(&mut world, producer, "T", 0..20);
     world.run(1_000);

@@ -74,8 +74,12 @@ impl Fixture {
 
     fn start(mut world: World, brokers: Vec<usize>, group: &'static str) -> Self {
         world.run(5000);
-        let (producer, subscriptions, starts) = (world.client(&[0]), BTreeMap::new(), BTreeMap::new());
-        let (running, done, stuck) = (Vec::new(), Vec::new(), None);
+        let producer = world.client(&[0]);
+        let subscriptions = BTreeMap::new();
+        let starts = BTreeMap::new();
+        let running = Vec::new();
+        let done = Vec::new();
+        let stuck = None;
         let mut it = Self {
             world,
             brokers,
@@ -95,7 +99,8 @@ impl Fixture {
     }
 
     fn masters(&mut self) -> Vec<usize> {
-        let (world, brokers) = (&mut self.world, self.brokers.iter().copied());
+        let world = &mut self.world;
+        let brokers = self.brokers.iter().copied();
         brokers.filter(|id| world.nodes[*id].is_some() && world.as_broker(*id).config().role != Role::Slave).collect()
     }
 
@@ -116,7 +121,8 @@ impl Fixture {
 
     fn join(&mut self, kind: Kind, topic: &'static str, tags: &'static str) -> Member {
         let allocation = if kind == Kind::Pop { Allocation::Pop } else { Allocation::Average };
-        let (from, ordered) = (StartFrom::First, kind == Kind::Ordered);
+        let from = StartFrom::First;
+        let ordered = kind == Kind::Ordered;
         let options = SubscribeOptions { allocation, ordered, from, tags: tags.into(), ..SubscribeOptions::default() };
         let handling = Handling { concurrency: 4, lease: Some(600_000), ..Handling::default() };
         self.join_with((topic, tags), options, if kind == Kind::Worker { handling } else { Handling::default() })
@@ -128,7 +134,8 @@ impl Fixture {
         options: SubscribeOptions,
         handling: Handling,
     ) -> Member {
-        let (client, now) = (self.world.client(&[0]), self.world.now);
+        let client = self.world.client(&[0]);
+        let now = self.world.now;
         self.subscriptions.insert(client, subscription);
         let names = (self.group, subscription.0);
         (
@@ -150,7 +157,8 @@ impl Fixture {
     }
 
     fn submit(&mut self, topic: &str, tag: &str, edit: impl FnOnce(OutgoingMessage) -> OutgoingMessage) -> String {
-        let (now, body) = (self.world.now, format!("{topic} {tag} {}", self.starts.len()));
+        let now = self.world.now;
+        let body = format!("{topic} {tag} {}", self.starts.len());
         let message = edit(OutgoingMessage::new(topic, body.clone()).tag(tag));
         let options = SendOptions { timeout: Some(60_000), ..SendOptions::default() };
         self.world.as_client(self.producer).send(now, "P", message, &options).expect("accepted");
@@ -178,7 +186,8 @@ impl Fixture {
                     continue;
                 };
                 for job in batch {
-                    let ((topic, tags), body) = (self.subscriptions[&client], text(&job));
+                    let (topic, tags) = self.subscriptions[&client];
+                    let body = text(&job);
                     assert!(
                         body.starts_with(&format!("{topic} {}", tags.replace('*', ""))),
                         "{topic} {tags} got {body}"
@@ -190,7 +199,8 @@ impl Fixture {
                 }
             }
             while let Some(at) = self.running.iter().position(|(end, ..)| *end <= self.time) {
-                let ((_, (client, consumer), job), now) = (self.running.remove(at), self.world.now);
+                let (_, (client, consumer), job) = self.running.remove(at);
+                let now = self.world.now;
                 let body = text(&job);
                 if self.starts[&body] < self.expected_starts(&body) {
                     let policy = RetryPolicy { delay: Some(1000), retries: None };
@@ -414,7 +424,8 @@ fn default_group_skips_no_job_after_it_is_deleted_under_its_workers() {
 #[test]
 fn consumers_commit_before_its_heartbeat_keeps_the_popped_messages() {
     let mut fixture = Fixture::new("G");
-    (fixture.has_failures, fixture.stuck) = (false, Some("T a 0".into()));
+    fixture.has_failures = false;
+    fixture.stuck = Some("T a 0".into());
     let (worker, _) = fixture.join(Kind::Worker, "T", "a");
     fixture.send(1, &[("T", "a")]);
     fixture.run(3000);

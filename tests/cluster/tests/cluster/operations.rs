@@ -60,7 +60,8 @@ fn topic_that_is_deleted_on_one_broker_leaves_its_route() {
 }
 
 fn subscribe(world: &mut World) -> usize {
-    let (consumer, now) = (world.client(&[0]), world.now);
+    let consumer = world.client(&[0]);
+    let now = world.now;
     let options = SubscribeOptions { from: StartFrom::First, ..SubscribeOptions::default() };
     world.as_client(consumer).subscribe(now, "G", "T", options).expect("subscribed");
     world.run(2_000);
@@ -75,10 +76,12 @@ fn move_keys(world: &mut World, broker: usize, perm: i32, state: &str) {
 #[test]
 fn keyed_sends_wait_in_order_while_their_keys_move() {
     let mut world = cluster(2);
-    let (producer, options) = (world.client(&[0]), SendOptions { timeout: Some(60_000), ..SendOptions::default() });
+    let producer = world.client(&[0]);
+    let options = SendOptions { timeout: Some(60_000), ..SendOptions::default() };
     (1..=2).for_each(|broker| move_keys(&mut world, broker, 6, "paused"));
     for number in 0..20 {
-        let (now, message) = (world.now, OutgoingMessage::new("T", number.to_string()).by(["a", "b"][number % 2]));
+        let now = world.now;
+        let message = OutgoingMessage::new("T", number.to_string()).by(["a", "b"][number % 2]);
         world.as_client(producer).send(now, "P", message, &options).expect("accepted");
         world.run(700);
     }
@@ -88,7 +91,8 @@ fn keyed_sends_wait_in_order_while_their_keys_move() {
     world.run(2_000);
     assert_eq!(sent(&world).len(), 20);
 
-    let (consumer, mut received) = (subscribe(&mut world), BTreeMap::new());
+    let consumer = subscribe(&mut world);
+    let mut received = BTreeMap::new();
     consume(&mut world, &mut received);
     let mut numbers: Vec<usize> = received[&consumer].iter().map(|text| text.parse().expect("a number")).collect();
     numbers.sort_by_key(|number| number % 2);
@@ -98,7 +102,8 @@ fn keyed_sends_wait_in_order_while_their_keys_move() {
 #[test]
 fn consumer_reads_new_queues_before_its_periodic_route_refresh() {
     let mut world = cluster(1);
-    let (consumer, mut received) = (subscribe(&mut world), BTreeMap::new());
+    let consumer = subscribe(&mut world);
+    let mut received = BTreeMap::new();
     change(&mut world, 1, Request::UpdateTopic { config: topic_config("T", 4) });
     let producer = world.client(&[0]);
     send_many(&mut world, producer, "T", 0..8);

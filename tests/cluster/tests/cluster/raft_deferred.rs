@@ -88,7 +88,8 @@ fn burst_of_due_messages_waits_for_replication() {
     world.isolate(leader, &members);
     world.run(300);
     let status = world.as_broker(leader).status();
-    let (burst, uncommitted) = (status.visible.0 - start, status.end.0 - status.visible.0);
+    let burst = status.visible.0 - start;
+    let uncommitted = status.end.0 - status.visible.0;
     assert!((1..burst / 4).contains(&uncommitted), "{uncommitted} of {burst} bytes");
     world.blocked.clear();
     world.run(10_000);
@@ -174,7 +175,8 @@ fn only_a_majority_of_full_disks_moves_the_log_start_and_it_moves_on_every_node(
     // This test covers guarantee DEL-6.
     let mut world = World::new();
     let members = start_group_with(&mut world, 3, |config| {
-        (config.segment_size, config.retention.forced) = (Some(1 << 20), 30);
+        config.segment_size = Some(1 << 20);
+        config.retention.forced = 30;
         config.retention.clean_forcibly = Some(true);
     });
     let leader = elect(&mut world, &members);

@@ -47,7 +47,8 @@ fn renewed_messages_keep_their_receipts_across_a_failover_and_then_return() {
     world.run(25_000);
     let leader = fail_over(&mut world, &members, leader);
     assert_eq!(drain(&mut world, leader), [1], "only the message that was sent after the failover");
-    let (queue, offset) = (QueueRef { topic: "T", queue_id: held.messages[1].queue_id }, held.messages[1].offset);
+    let queue = QueueRef { topic: "T", queue_id: held.messages[1].queue_id };
+    let offset = held.messages[1].offset;
     let ack = Delivery::Ack { group: "G", queue, is_retry_topic: false, offset, popped_at: held.popped_at, lite: None };
     assert_eq!(world.request(leader, Request::Delivery(ack)), Some(Reply::Done));
     world.run(20_000);

@@ -166,7 +166,8 @@ fn lock_is_not_granted_without_a_quorum() {
 }
 
 fn scrape(world: &mut World, broker: usize) -> String {
-    let (now, mut metrics) = (world.now, Metrics::default());
+    let now = world.now;
+    let mut metrics = Metrics::default();
     while world.as_broker(broker).collect(now, &mut metrics) {}
     metrics.text()
 }
@@ -272,13 +273,15 @@ fn catch_up_repeats_a_lost_request_while_other_large_messages_arrive() {
     world.isolate(absent, &[leader]);
     world.blocked.clear();
     world.bandwidth = None;
-    let (id, address) = (world.as_broker(leader).config().raft.id, &address(leader).to_string());
+    let id = world.as_broker(leader).config().raft.id;
+    let address = &address(leader).to_string();
     let origin = Origin { id, group: "g", group_id: 0, broker_name: "g", segment_size: 1 << 30, address };
     let list = RaftEnvelope { origin, payload: RaftPayload::Parts(&[]) }.encode();
     let payload = RaftPayload::Fragment { offset: 0, is_last: true, bytes: &list[RAFT_HEADER_BYTES..] };
     let fragment = RaftEnvelope { origin, payload }.encode();
     for _ in 0..20 {
-        let (now, frame) = (world.now, ReplicationFrame::Raft(&fragment[RAFT_HEADER_BYTES..]));
+        let now = world.now;
+        let frame = ReplicationFrame::Raft(&fragment[RAFT_HEADER_BYTES..]);
         assert_eq!(world.as_broker(absent).handle_replication(now, TEST, frame), Admission::Accepted);
         world.run(1000);
     }

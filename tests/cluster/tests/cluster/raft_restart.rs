@@ -20,8 +20,8 @@ fn start() -> World {
     let mut world = World::new();
     start_group(&mut world, 3);
     world.run(5000);
-    let (leader, config) =
-        (leader(&mut world), TopicConfig { name: "T".into(), read_queues: 2, write_queues: 2, ..topic() });
+    let leader = leader(&mut world);
+    let config = TopicConfig { name: "T".into(), read_queues: 2, write_queues: 2, ..topic() };
     world.request(leader, Request::UpdateTopic { config });
     world.run(1000);
     world
@@ -34,7 +34,8 @@ fn leader(world: &mut World) -> usize {
 
 /// Returns the nodes in the order of a rolling restart, which ends with the leader.
 fn restart_order(world: &mut World) -> [usize; 3] {
-    let (leader, mut nodes) = (leader(world), NODES);
+    let leader = leader(world);
+    let mut nodes = NODES;
     nodes.sort_by_key(|id| *id == leader);
     nodes
 }
@@ -89,14 +90,19 @@ fn rolling_restart_pauses_producers_and_ordered_consumers_for_under_two_seconds(
     // The phases move the restarts across the clients' lock renewals and route refreshes.
     for phase in [0, 71, 139, 160, 333] {
         let mut world = start();
-        let (now, [producer, consumers @ ..]) = (world.now, [(); 3].map(|()| world.client(&[0])));
+        let now = world.now;
+        let [producer, consumers @ ..] = [(); 3].map(|()| world.client(&[0]));
         for consumer in consumers {
             let options = SubscribeOptions { from: StartFrom::First, ordered: true, ..SubscribeOptions::default() };
             world.as_client(consumer).subscribe(now, "G", "T", options).expect("subscribed");
         }
         world.run(4000 + phase * STEP_MS);
-        let (order, mut received) = (restart_order(&mut world), BTreeMap::new());
-        let (mut active_at, mut pauses, mut stopped, mut acked) = ([0; 3], [0; 3], None, 0);
+        let order = restart_order(&mut world);
+        let mut received = BTreeMap::new();
+        let mut active_at = [0; 3];
+        let mut pauses = [0; 3];
+        let mut stopped = None;
+        let mut acked = 0;
         for step in 0..700 {
             if let Some(&id) = order.get(step as usize / 80) {
                 match step % 80 {
@@ -113,7 +119,8 @@ fn rolling_restart_pauses_producers_and_ordered_consumers_for_under_two_seconds(
                 }
                 world.settle();
             }
-            let (now, message) = (world.now, OutgoingMessage::new("T", step.to_string()));
+            let now = world.now;
+            let message = OutgoingMessage::new("T", step.to_string());
             world.as_client(producer).send(now, "P", message, &SendOptions::default()).expect("accepted");
             world.run(STEP_MS);
             for (client, event) in &world.events {

@@ -62,7 +62,8 @@ pub fn pair_with(role: Role, before: usize, edit: fn(&mut BrokerConfig)) -> (Wor
     let mut world = World::new();
     let names = [world.namesrv()];
     let master = world.broker(&names, |config| {
-        (config.name, config.role) = ("m".into(), role);
+        config.name = "m".into();
+        config.role = role;
         edit(config);
     });
     world.run(100);
@@ -70,7 +71,9 @@ pub fn pair_with(role: Role, before: usize, edit: fn(&mut BrokerConfig)) -> (Wor
         send(&mut world, master, "T", &n.to_be_bytes());
     }
     let slave = world.broker(&names, |config| {
-        (config.name, config.role, config.id) = ("m".into(), Role::Slave, 1);
+        config.name = "m".into();
+        config.role = Role::Slave;
+        config.id = 1;
         edit(config);
     });
     world.run(10_000);
@@ -89,7 +92,11 @@ fn table(world: &mut World, broker: usize, request: Request<'_>) -> String {
 fn new_slave_learns_of_an_earlier_deletion() {
     let (mut world, master, _) = pair(Role::AsyncMaster, 1);
     world.request(master, Request::Admin(Admin::DeleteTopic { topic: "T" }));
-    let slave = world.broker(&[0], |config| (config.name, config.role, config.id) = ("m".into(), Role::Slave, 2));
+    let slave = world.broker(&[0], |config| {
+        config.name = "m".into();
+        config.role = Role::Slave;
+        config.id = 2;
+    });
     world.run(40_000);
     let saved = world.as_broker(slave).store_mut().table(Table::DeletedTopics).expect("a saved list").to_vec();
     assert!(String::from_utf8_lossy(&saved).contains("\"T@"));
@@ -215,7 +222,11 @@ fn sync_master_requires_in_sync_replicas() {
         Code::SLAVE_NOT_AVAILABLE,
         "only one of two required slaves is connected"
     );
-    let second = world.broker(&[0], |config| (config.name, config.role, config.id) = ("m".into(), Role::Slave, 2));
+    let second = world.broker(&[0], |config| {
+        config.name = "m".into();
+        config.role = Role::Slave;
+        config.id = 2;
+    });
     world.run(10_000);
     assert_eq!(send(&mut world, master, "T", b"3").code, Code::SUCCESS);
     world.kill(second);
@@ -344,13 +355,15 @@ fn pull_suggests_slave_only_for_lagging_consumers() {
 fn lagging_consumer_reads_from_slave_then_master() {
     const PULL: i32 = 11;
     let (mut world, master, slave) = pair_with(Role::AsyncMaster, 200, |config| config.hot_bytes = 1000);
-    let (consumer, now) = (world.client(&[0]), world.now);
+    let consumer = world.client(&[0]);
+    let now = world.now;
     let options = SubscribeOptions { from: StartFrom::First, ..SubscribeOptions::default() };
     world.as_client(consumer).subscribe(now, "G", "T", options).expect("subscribed");
     let mut count = 0;
     for _ in 0..60 {
         world.run(500);
-        let (now, events) = (world.now, std::mem::take(&mut world.events));
+        let now = world.now;
+        let events = std::mem::take(&mut world.events);
         for (_, event) in events {
             let Event::Messages { consumer: consumer_id, queue, batch } = event else { continue };
             count += batch.len();
@@ -370,7 +383,9 @@ fn lagging_consumer_reads_from_slave_then_master() {
 fn slave_with_different_segment_size_reports_error() {
     let (mut world, _, _) = pair(Role::AsyncMaster, 3);
     let other = world.broker(&[0], |config| {
-        (config.name, config.role, config.id) = ("m".into(), Role::Slave, 2);
+        config.name = "m".into();
+        config.role = Role::Slave;
+        config.id = 2;
         config.segment_size = Some(1 << 20);
     });
     world.run(20_000);
@@ -458,7 +473,8 @@ fn offset_committed_on_slave_reaches_returning_master() {
 fn offset_committed_on_slave_does_not_undo_a_reset() {
     for target in [0, 10, 50] {
         let (mut world, master, slave) = pair_after_outage();
-        let (queue_id, offset) = (Some(0), Some(target));
+        let queue_id = Some(0);
+        let offset = Some(target);
         let reset = Admin::ResetOffset { group: "G", topic: "T", queue_id, offset, timestamp: 0, force: true };
         assert!(matches!(world.request(master, Request::Admin(reset)), Some(Reply::Body(_))));
         // After this pull, the master accepts commits again.

@@ -14,21 +14,27 @@ fn every_message_of_a_burst_is_traced() {
     let names = [world.namesrv()];
     world.broker(&names, |_| {});
     world.run(1_000);
-    let producer = world.client_with(&names, |config| (config.trace, config.max_sends) = (true, WINDOW));
+    let producer = world.client_with(&names, |config| {
+        config.trace = true;
+        config.max_sends = WINDOW;
+    });
     send_many(&mut world, producer, "T", 0..WINDOW);
     world.settle();
     // The window is full when the buffered traces are due, and the client closes before the sends complete.
     send_many(&mut world, producer, "T", 1..WINDOW);
-    let (now, batch) = (world.now, vec![OutgoingMessage::new("T", "x"); 1_000]);
+    let now = world.now;
+    let batch = vec![OutgoingMessage::new("T", "x"); 1_000];
     world.as_client(producer).send_batch(now, "P", &batch, &SendOptions::default()).expect("accepted");
     world.as_client(producer).close(now);
     world.run(1_000);
 
-    let (reader, now) = (world.client(&names), world.now);
+    let reader = world.client(&names);
+    let now = world.now;
     let options = SubscribeOptions { from: StartFrom::First, ..SubscribeOptions::default() };
     world.as_client(reader).subscribe(now, "G", "RMQ_SYS_TRACE_TOPIC", options).expect("subscribed");
     world.run(5_000);
-    let (mut sent, mut traced) = (BTreeSet::new(), BTreeSet::new());
+    let mut sent = BTreeSet::new();
+    let mut traced = BTreeSet::new();
     for (_, event) in &world.events {
         match event {
             Event::Sent { result, .. } => {

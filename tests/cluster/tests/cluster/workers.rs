@@ -56,7 +56,8 @@ impl Fixture {
         start_group(&mut world, 3);
         assert_eq!(world.broker(&[0], edit), SINGLE);
         world.run(5000);
-        let (producer, retry) = (world.client(&[0]), RetryPolicy::default());
+        let producer = world.client(&[0]);
+        let retry = RetryPolicy::default();
         let mut fixture =
             Self { world, producer, time: 0, running: Vec::new(), starts: BTreeMap::new(), done: Vec::new(), retry };
         for broker in [fixture.leader(), SINGLE] {
@@ -76,7 +77,8 @@ impl Fixture {
     }
 
     fn submit(&mut self, message: OutgoingMessage) {
-        let (now, options) = (self.world.now, SendOptions { timeout: Some(60_000), ..SendOptions::default() });
+        let now = self.world.now;
+        let options = SendOptions { timeout: Some(60_000), ..SendOptions::default() };
         self.world.as_client(self.producer).send(now, "P", message, &options).expect("accepted");
     }
 
@@ -86,7 +88,8 @@ impl Fixture {
     }
 
     fn start(&mut self, options: SubscribeOptions, handling: Handling) -> (usize, ConsumerId) {
-        let (client, now) = (self.world.client(&[0]), self.world.now);
+        let client = self.world.client(&[0]);
+        let now = self.world.now;
         let started = self.world.as_client(client).subscribe_with(now, ("G", "T"), options, Source::Topic, handling);
         (client, started.expect("valid options"))
     }
@@ -119,7 +122,8 @@ impl Fixture {
                 }
             }
             while let Some(at) = self.running.iter().position(|(end, ..)| *end <= self.time) {
-                let ((_, client, consumer, job), now) = (self.running.remove(at), self.world.now);
+                let (_, client, consumer, job) = self.running.remove(at);
+                let now = self.world.now;
                 if text(&job).starts_with("crash") {
                     self.kill(client);
                 } else if text(&job).starts_with("fail") && self.starts[&text(&job)].len() == 1 {
@@ -159,7 +163,8 @@ impl Fixture {
 
     /// Returns the stored messages of a topic, in the order of each queue.
     fn read(&mut self, topic: &str) -> Vec<Received> {
-        let (client, now) = (self.world.client(&[0]), self.world.now);
+        let client = self.world.client(&[0]);
+        let now = self.world.now;
         let options = SubscribeOptions { from: StartFrom::First, broadcast: true, ..SubscribeOptions::default() };
         self.world.as_client(client).subscribe(now, "reader", topic, options).expect("subscribed");
         self.world.run(3000);

@@ -40,7 +40,8 @@ fn apply(access: &mut Arc<AccessControl>, request: &Auth<'_>) {
 /// Submits frames on a new connection. Returns each frame's request code or refusal remark, and whether the connection
 /// is authenticated.
 fn submit(access: &Arc<AccessControl>, frames: &[Vec<u8>], operator: bool) -> (Vec<Result<i32, String>>, bool) {
-    let (mut session, mut buf) = (Session::new(ConnId(1)), frames.concat());
+    let mut session = Session::new(ConnId(1));
+    let mut buf = frames.concat();
     let len = buf.len();
     assert_eq!(session.split(&mut buf), Ok(len));
     session.authenticate(access, CLIENT_IP, operator, &buf);
@@ -69,7 +70,8 @@ fn official_signatures_verify_and_tampered_requests_fail() {
     for vector in vectors {
         let bytes = golden::bytes(&vector["hex"]);
         let verifies = |bytes: &[u8], secret: &str| {
-            let (mut frames, mut buf) = (Frames::new(), bytes.to_vec());
+            let mut frames = Frames::new();
+            let mut buf = bytes.to_vec();
             frames.split(&mut buf, MAX_FRAME).expect("a frame");
             Secret::new(secret).fits(&frames.get(0, &buf).expect("one"))
         };

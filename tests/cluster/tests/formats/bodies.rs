@@ -22,7 +22,8 @@ fn text(v: &Value) -> &str {
 #[test]
 fn golden_route_round_trips_in_both_formats() {
     let v = vector("route-body-two-forms");
-    let (old, standard) = (text(&v["text_unquoted"]), text(&v["text_standard"]));
+    let old = text(&v["text_unquoted"]);
+    let standard = text(&v["text_standard"]);
     let route = TopicRoute::decode(old.as_bytes()).expect("a route");
     assert_eq!(TopicRoute::decode(standard.as_bytes()).as_ref(), Ok(&route));
     assert_eq!(route.brokers[0].addresses, [(0, "10.0.0.1:10911".into()), (1, "10.0.0.2:10911".into())]);
@@ -51,7 +52,8 @@ fn golden_go_heartbeat_decodes() {
     let heartbeat = heartbeat::decode(text(&v["text"]).as_bytes()).expect("a heartbeat");
     let want = &v["decoded"];
     assert_eq!(heartbeat.client_id, text(&want["clientID"]));
-    let (group, want) = (&heartbeat.consumers[0], &want["consumers"][0]);
+    let group = &heartbeat.consumers[0];
+    let want = &want["consumers"][0];
     assert_eq!(group.group, text(&want["groupName"]));
     assert_eq!(group.consume_type, text(&want["consumeType"]));
     assert_eq!(group.message_model, text(&want["messageModel"]));
@@ -250,7 +252,8 @@ fn broker_files_match_java_layout() {
     let decoded = OffsetTable::decode(java.as_bytes()).expect("a table");
     assert_eq!(decoded.entries[0].queues, [(0, 15), (1, 20)]);
     let mut group = GroupConfig::new("GroupA");
-    (group.retry_max, group.orderly) = (3, true);
+    group.retry_max = 3;
+    group.orderly = true;
     let groups = GroupTable {
         version: VERSION,
         groups: vec![group],

@@ -153,7 +153,8 @@ fn replies_round_trip_in_both_serializations() {
         let slices = vec![b"one".to_vec(), b"two".to_vec()];
         round_trip_reply(binary, &Reply::Queried { last_indexed: (Unix(7), LogPos(4096)), slices }, |response| {
             assert_eq!(response.body, b"onetwo");
-            let (at, time) = (response.field("indexLastUpdatePhyoffset"), response.field("indexLastUpdateTimestamp"));
+            let at = response.field("indexLastUpdatePhyoffset");
+            let time = response.field("indexLastUpdateTimestamp");
             assert_eq!((at, time), (Some("4096"), Some("7")));
         });
         round_trip_reply(binary, &Reply::Body(b"{}".to_vec()), |response| assert_eq!(response.body, b"{}"));
@@ -204,7 +205,9 @@ fn every_request_round_trips() {
         body: b"\x00body\xFF",
     };
     round_trip(&Request::Send(send));
-    (send.batch, send.max_reconsume_times, send.properties) = (true, None, "");
+    send.batch = true;
+    send.max_reconsume_times = None;
+    send.properties = "";
     round_trip(&Request::Send(send));
     round_trip(&Request::Pull(PullMessage {
         group: "G",
@@ -230,7 +233,8 @@ fn every_request_round_trips() {
     round_trip(&Request::EarliestStoreTime(queue));
     round_trip(&Request::ViewMessage { position: 4096 });
     for unique in [false, true] {
-        let (start, end) = (Unix(0), Unix(i64::MAX));
+        let start = Unix(0);
+        let end = Unix(i64::MAX);
         round_trip(&Request::QueryMessage(QueryMessage {
             topic: "T",
             key: "k 1",

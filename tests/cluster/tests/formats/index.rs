@@ -101,7 +101,8 @@ fn random_keys(random: &mut Random, n: u64, mut at: u64, mut time: i64) -> Vec<I
 #[test]
 fn golden_index_bytes_are_written_and_found() {
     let v = vector("index-header-slot-entries");
-    let (want, fields) = (bytes(&v["hex"]), &v["fields"]);
+    let want = bytes(&v["hex"]);
+    let fields = &v["fields"];
     let at = |name: &str| fields[name]["filePosition"].as_u64().expect("number");
     let memory = MemoryFile::default();
     let mut file = IndexFile::new(&memory, IndexLayout::APACHE, None);
@@ -243,12 +244,15 @@ fn interrupted_write_is_rolled_back() {
     // the append had never failed.
     for failed_write in 0..3 {
         let mut random = Random(failed_write.into());
-        let (memory, fresh) = (MemoryFile::default(), MemoryFile::default());
+        let memory = MemoryFile::default();
+        let fresh = MemoryFile::default();
         let keys = random_keys(&mut random, 200, 0, 1_700_000_000_000);
         let (durable, lost) = keys.split_at(150);
         let mut file = IndexFile::new(&memory, SMALL, None);
         file.append(durable).expect("the write succeeds");
-        let (header, verified, image) = (*file.header(), file.verified(), memory.contents(SMALL.size()));
+        let header = *file.header();
+        let verified = file.verified();
+        let image = memory.contents(SMALL.size());
         memory.writes_left.set(Some(failed_write));
         assert_eq!(file.append(lost), Err("full"), "write {failed_write}");
         memory.writes_left.set(None);
@@ -271,8 +275,10 @@ fn rollback_rejects_corrupt_entries() {
     let memory = MemoryFile::default();
     let mut file = IndexFile::new(&memory, SMALL, None);
     file.append(&random_keys(&mut Random(3), 20, 0, 1)).expect("the write succeeds");
-    let (header, verified) = (*file.header(), file.verified());
-    let (from, to) = (40 + 97 * 4 + 20, 40 + 97 * 4 + 20 * u64::from(header.count));
+    let header = *file.header();
+    let verified = file.verified();
+    let from = 40 + 97 * 4 + 20;
+    let to = 40 + 97 * 4 + 20 * u64::from(header.count);
     for at in from..to {
         let byte = memory.get(at);
         memory.set(at, byte ^ 1 << (at % 8));
@@ -287,7 +293,9 @@ fn corruption_ends_search_without_looping() {
     let memory = MemoryFile::default();
     let mut file = IndexFile::new(&memory, SMALL, None);
     file.append(&random_keys(&mut Random(4), 300, 0, 1_700_000_000_000)).expect("the write succeeds");
-    let (image, mut random, mut corrupt) = (memory.contents(SMALL.size()), Random(9), 0);
+    let image = memory.contents(SMALL.size());
+    let mut random = Random(9);
+    let mut corrupt = 0;
     for _ in 0..3000 {
         let at = random.below(image.len() as u64);
         memory.set(at, random.below(256) as u8);
@@ -387,7 +395,8 @@ fn record_is_indexed_by_unique_key_and_each_key() {
 #[test]
 fn scan_skips_corrupt_records_and_waits_for_partial_ones() {
     const SEGMENT: u64 = 1 << 16;
-    let (mut log, mut starts) = (Vec::new(), Vec::new());
+    let mut log = Vec::new();
+    let mut starts = Vec::new();
     for n in 0..20 {
         starts.push(log.len());
         let text = format!("KEYS\u{1}k{n}\u{2}");

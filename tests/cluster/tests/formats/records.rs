@@ -54,7 +54,9 @@ fn golden_wire_messages_round_trip() {
     let all = vectors("message");
     assert_eq!(all.len(), 4);
     for v in all {
-        let (id, data, want) = (&v["id"], bytes(&v["hex"]), &v["decoded"]);
+        let id = &v["id"];
+        let data = bytes(&v["hex"]);
+        let want = &v["decoded"];
         let (record, rest) = Record::parse(&data).expect("a record");
         assert!(rest.is_empty());
         assert_eq!(record.verify(), Ok(()), "{id}");
@@ -98,7 +100,8 @@ fn golden_wire_messages_round_trip() {
 fn golden_store_records_round_trip() {
     for id in ["rec-v1-ipv4", "rec-v1-ipv6", "rec-v2-long-topic", "rec-v1-crc-prop", "rec-v1-inner-batch"] {
         let v = vector(id);
-        let (data, want) = (bytes(&v["hex"]), &v["fields"]);
+        let data = bytes(&v["hex"]);
+        let want = &v["fields"];
         let (record, _) = Record::parse(&data).expect(id);
         assert_eq!(scan(&data, record.position), ScanResult::Record(record), "{id}");
         assert_eq!(record.size() as i64, int(&want["totalSize"]), "{id}");
@@ -410,7 +413,8 @@ fn golden_timer_files_round_trip() {
     assert_eq!(timer::TimerLogUnit::decode(&bytes(&v["hex"])), Some(unit));
 
     let v = vector("timerwheel-slot");
-    let (time, slot) = (timer::slot_for(&unit), timer::Slot { first: 0, last: 0, count: 1 });
+    let time = timer::slot_for(&unit);
+    let slot = timer::Slot { first: 0, last: 0, count: 1 };
     assert_eq!(timer::Slot::encode(time, Some(&slot)).to_vec(), bytes(&v["hex"]));
     assert_eq!(timer::Slot::decode(&bytes(&v["hex"])), Some((time, slot)));
     assert_eq!(i64::from(timer::Slot::index(time)), int(&v["fields"]["slotIndex"]));

@@ -20,7 +20,8 @@ impl World {
         self.record_check(self.check_lockouts());
         let stamp = self.agreed_stamp(false).ok();
         if stamp.is_none() || stamp != self.catalog.agreed {
-            (self.catalog.agreed, self.catalog.is_checked) = (stamp, false);
+            self.catalog.agreed = stamp;
+            self.catalog.is_checked = false;
         } else if !self.catalog.is_checked && self.are_copies_saved() {
             self.catalog.is_checked = true;
             let result = self.on_converged();
@@ -58,7 +59,8 @@ impl World {
             }
             let may_lag = !is_final && matches!(self.nodes[node].role, Role::Slave { .. });
             for (kind, name) in ITEMS.into_iter().filter(|(kind, _)| !may_lag || *kind < Kind::Group) {
-                let (row, own) = (catalog.get(kind, name), broker.local_value(kind, name));
+                let row = catalog.get(kind, name);
+                let own = broker.local_value(kind, name);
                 if broker.catalog().get(kind, name) != row
                     || own.as_ref() != row.and_then(|row| row.value(&broker_name(of)))
                 {
@@ -122,7 +124,8 @@ impl World {
         if !self.catalog.is_ready {
             self.create_keyed_topic(&catalog);
         }
-        let (brokers, is_raft) = (self.brokers(), self.plan.cluster.members > 0);
+        let brokers = self.brokers();
+        let is_raft = self.plan.cluster.members > 0;
         for (item, (history, (kind, name))) in self.catalog.histories.iter_mut().zip(ITEMS).enumerate() {
             for change in history.changes.iter().filter(|change| change.acked_at.is_some()) {
                 self.catalog.locked_out.extend((item >= SHARED_ITEMS && change.is_removal).then_some(item));

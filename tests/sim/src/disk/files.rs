@@ -128,7 +128,8 @@ impl FileSystem for SimFs {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let (from, to) = (normalize(from), normalize(to));
+        let from = normalize(from);
+        let to = normalize(to);
         let mut state = self.state();
         state.check_alive()?;
         let inode = state.lookup(&from, false)?;
@@ -175,7 +176,8 @@ impl FileSystem for SimFs {
     fn lock(&self, path: &Path) -> io::Result<Option<SimLock>> {
         drop(self.open(path, true)?);
         let mut state = self.state();
-        let (path, incarnation) = (normalize(path), state.incarnation);
+        let path = normalize(path);
+        let incarnation = state.incarnation;
         Ok(state.locks.insert(path.clone()).then(|| SimLock { fs: self.clone(), path, incarnation }))
     }
 
@@ -254,7 +256,8 @@ impl File for SimFile {
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.modify("set_len", 0..len, |state, _| {
             let Some(inode) = state.inodes.get_mut(&self.inode) else { return Ok(()) };
-            let (before, linked) = (inode.pages.len() as u64, inode.linked);
+            let before = inode.pages.len() as u64;
+            let linked = inode.linked;
             inode.set_len(len);
             state.used -= if linked { before - inode.pages.len() as u64 } else { 0 };
             Ok(())

@@ -140,7 +140,8 @@ impl Inode {
         let end = self.len.min(at + out.len() as u64);
         let mut pos = at;
         while pos < end {
-            let (offset, to) = ((pos % PAGE as u64) as usize, (pos - at) as usize);
+            let offset = (pos % PAGE as u64) as usize;
+            let to = (pos - at) as usize;
             let chunk_len = (PAGE - offset).min((end - pos) as usize);
             match self.pages.get(&(pos / PAGE as u64)).and_then(|page| page.cached.as_ref()) {
                 Some(bytes) => out[to..to + chunk_len].copy_from_slice(&bytes[offset..offset + chunk_len]),
@@ -264,7 +265,8 @@ impl State {
         let mut done = 0;
         while done < bytes.len() {
             let pos = at + done as u64;
-            let (index, offset) = (pos / PAGE as u64, (pos % PAGE as u64) as usize);
+            let index = pos / PAGE as u64;
+            let offset = (pos % PAGE as u64) as usize;
             let chunk_len = (PAGE - offset).min(bytes.len() - done);
             // One time in eight, simulate that the OS wrote this page to disk just before this write.
             let written_back = self.random.once_in(8);

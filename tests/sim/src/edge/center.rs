@@ -67,7 +67,8 @@ impl World {
 
     /// Returns the names that `broker` has had. The last one is its current name.
     pub(super) fn names_of(&self, broker: usize) -> Vec<String> {
-        let (first, count) = (node::broker_name(broker), self.edges.renames.get(&broker).copied().unwrap_or(0));
+        let first = node::broker_name(broker);
+        let count = self.edges.renames.get(&broker).copied().unwrap_or(0);
         (0..=count).map(|n| if n == 0 { first.clone() } else { format!("{first}-{n}") }).collect()
     }
 
@@ -119,7 +120,8 @@ impl World {
         };
         if next != change.phase {
             self.log(|| format!("the operator continues with {next:?}"));
-            (change.phase, change.stable_since) = (next, self.time);
+            change.phase = next;
+            change.stable_since = self.time;
         }
         self.edges.change = Some(change);
         if next != Phase::Done || !self.is_healing() {

@@ -16,7 +16,8 @@ impl World {
     /// Executes a step for which [`StepKind::is_edge`] holds. Ignores it if its target does not exist.
     pub fn apply_edge_step(&mut self, step: &Step) {
         let Step { kind, a, b, c, .. } = *step;
-        let (target, down) = (a as usize, b * 1000);
+        let target = a as usize;
+        let down = b * 1000;
         let limit = if kind.targets_edge() { self.plan.cluster.edges as usize } else { self.nodes.len() };
         if !self.has_edges() || target >= limit {
             return;
@@ -43,7 +44,8 @@ impl World {
             StepKind::Age => self.nodes.iter_mut().for_each(|node| node.skew += b as i64 * HOUR_MS),
             StepKind::WrongClock => {
                 for part in EdgeNode::ALL {
-                    let (node, shift) = (edge_node(&self.plan.cluster, target, part), b as i64 * HOUR_MS);
+                    let node = edge_node(&self.plan.cluster, target, part);
+                    let shift = b as i64 * HOUR_MS;
                     self.nodes[node].skew += if c == 1 { -shift } else { shift };
                 }
             }

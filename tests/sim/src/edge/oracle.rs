@@ -62,7 +62,8 @@ pub(super) struct Comparison {
 impl World {
     /// Compares the histories of all brokers. Returns an error for a violation that no further copying can repair.
     pub(super) fn compare_histories(&self) -> CheckResult<Comparison> {
-        let (cluster, mut comparison) = (&self.plan.cluster, Comparison::default());
+        let cluster = &self.plan.cluster;
+        let mut comparison = Comparison::default();
         // Bridges that share a name overwrite each other's progress, so they guarantee nothing.
         for edge in (0..cluster.edges as usize).filter(|_| cluster.clones == 0) {
             let hops = topology::hops(cluster, edge);
@@ -171,7 +172,8 @@ impl World {
         is_dead: bool,
         comparison: &mut Comparison,
     ) -> CheckResult {
-        let (coverage, first) = (&mut comparison.coverage, crossing.sources[0]);
+        let coverage = &mut comparison.coverage;
+        let first = crossing.sources[0];
         let surviving = crossing.copies.iter().filter(|copy| !copy.is_lost).count();
         coverage.hit_if(
             surviving > 0 && surviving < crossing.copies.len(),
@@ -281,7 +283,8 @@ impl World {
         coverage: &mut Coverage,
     ) -> CheckResult {
         let copies: Vec<_> = crossing.copies.iter().filter(|copy| !copy.is_lost).collect();
-        let (sources, source) = (crossing.sources.len(), crossing.sources[0]);
+        let sources = crossing.sources.len();
+        let source = crossing.sources[0];
         let retained = copies.iter().filter(|copy| copy.record.expiry.is_none()).count();
         // A source that has lost a copy gets it again. An inbound mapping recognizes it while it retains its own copy.
         let lost = crossing.sources.iter().filter(|source| source.is_lost).count();
@@ -341,7 +344,8 @@ impl World {
     /// Returns whether the successor has more messages with one `UNIQ_KEY` in `topic`, or its parent, than it examines.
     fn exceeds_key_limit(&self, topic: &str) -> bool {
         let Some(history) = self.edges.histories.get(&self.successor(EdgeNode::Broker)) else { return false };
-        let (keys, parent) = (self.plan.cluster.keys, topic.split('/').next());
+        let keys = self.plan.cluster.keys;
+        let parent = topic.split('/').next();
         let records = || history.records.iter().filter(|it| it.topic.split('/').next() == parent);
         (0..keys).any(|key| records().filter(|it| it.number % keys == key).count() > MAX_CANDIDATES)
     }
@@ -440,7 +444,8 @@ impl World {
     pub(super) fn check_lane_state(&mut self, node: usize, body: &[u8]) {
         let state = LaneState::decode(body).expect("the lane state is valid");
         if let Some(last) = state.last.filter(|last| last.index + 1 != state.end) {
-            let (end, index) = (state.end, last.index);
+            let end = state.end;
+            let index = last.index;
             self.record_violation(
                 "BRG-2",
                 format!("node {node} opened a lane at {end}, but its last entry is {index}"),

@@ -111,7 +111,9 @@ pub fn hops(cluster: &ClusterConfig, edge: usize) -> Vec<Hop> {
         };
         return center_queues(cluster).into_iter().map(hop).collect();
     }
-    let (bridge, local, remote) = (bridge_name(cluster, edge), edge + 1, remote_site(cluster, edge));
+    let bridge = bridge_name(cluster, edge);
+    let local = edge + 1;
+    let remote = remote_site(cluster, edge);
     let mut hops = Vec::new();
     for (_, stream) in STREAMS.iter().enumerate().filter(|(index, _)| (cluster.streams | 1) >> index & 1 == 1) {
         let hop = |is_outbound, from, to| Hop {

@@ -76,21 +76,26 @@ impl World {
         self.next_message += count;
         self.stats.sent += count;
         let Some(node) = self.master_node(broker) else { return };
-        let (Publication { style, size, .. }, queues) = (publication, self.queue_count(self.site_of(broker)));
+        let Publication { style, size, .. } = publication;
+        let queues = self.queue_count(self.site_of(broker));
         let (topic, lite) = topic.split_once('/').unwrap_or((topic, ""));
         let queue_id = self.nodes[broker].random.below(queues as u64) as i32;
         // A migration keeps the order of a lite topic only within one queue of its parent, as Skylark's clients use it.
         let queue_id = if lite.is_empty() || self.plan.cluster.successor == 0 { queue_id } else { 0 };
         self.log(|| format!("node {node} gets messages {numbers:?} for {topic}/{lite}, queue {queue_id}"));
         for numbers in numbers.chunks(if style == Style::Batch { numbers.len().max(1) } else { 1 }) {
-            let (mut body, mut text, first) = (Vec::new(), String::new(), numbers[0]);
+            let mut body = Vec::new();
+            let mut text = String::new();
+            let first = numbers[0];
             if style == Style::Batch {
                 for number in numbers {
-                    let (flag, properties) = (*number as i32, &self.properties_of(*number, lite, style));
+                    let flag = *number as i32;
+                    let properties = &self.properties_of(*number, lite, style);
                     batch::write(&BatchEntry { flag, body: &body_of(*number, size), properties }, &mut body);
                 }
             } else {
-                (body, text) = (body_of(first, size), self.properties_of(first, lite, style));
+                body = body_of(first, size);
+                text = self.properties_of(first, lite, style);
             }
             let is_compressed = style == Style::Compressed && first % 2 == 0;
             let send = SendMessage {
@@ -123,7 +128,8 @@ impl World {
         if self.nodes[node].paused_until > self.time {
             return;
         }
-        let (peer, local) = (SocketAddr::from((Ipv4Addr::new(10, 0, 0, 250), 1)), self.address(node));
+        let peer = SocketAddr::from((Ipv4Addr::new(10, 0, 0, 250), 1));
+        let local = self.address(node);
         self.with(node, |machine, now| {
             machine.connected(now, APPLICATION, ConnAddrs { peer, local });
             machine.request(now, Call::new(APPLICATION, id), request);
@@ -140,7 +146,9 @@ impl World {
 
     fn properties_of(&self, number: u64, lite: &str, style: Style) -> String {
         let key = format!("{:032X}", number.checked_rem(self.plan.cluster.keys).unwrap_or(number));
-        let (text, keys, delay) = (number.to_string(), format!("k{}", number / 4), (1 + number / 2 % 2).to_string());
+        let text = number.to_string();
+        let keys = format!("k{}", number / 4);
+        let delay = (1 + number / 2 % 2).to_string();
         let mut pairs = vec![(properties::UNIQ_KEY, &*key), (properties::TAGS, tag(number))];
         pairs.extend([(properties::KEYS, &*keys), (NUMBER, &text), (properties::LITE_TOPIC, lite)]);
         let padding;
@@ -170,8 +178,10 @@ impl World {
     /// Makes the producer on `node` send `count` messages to stream 0.
     pub fn produce(&mut self, node: usize, count: u64) {
         for _ in 0..count {
-            let (number, host) = (self.next_message, &self.nodes[node]);
-            let (now, incarnation) = (host.now(self.time), host.incarnation);
+            let number = self.next_message;
+            let host = &self.nodes[node];
+            let now = host.now(self.time);
+            let incarnation = host.incarnation;
             let message =
                 OutgoingMessage::new(STREAMS[0].source, self.body(number)).property(NUMBER, number.to_string());
             let Some(Machine::Client(client)) = &mut self.nodes[node].machine else { return };
@@ -217,7 +227,8 @@ impl World {
                     self.stats.delivered += 1;
                     self.nodes[node].messages += 1;
                     let at = self.time + 1000 * self.nodes[node].random.between(0, self.plan.cluster.work);
-                    let (queue, message) = (queue.clone(), Box::new(message));
+                    let queue = queue.clone();
+                    let message = Box::new(message);
                     let action = ScheduledAction::Finish { consumer, queue, message, number, nack: NackMode::No };
                     self.push(at, world::Event::Work { node, incarnation, action });
                 }

@@ -77,7 +77,8 @@ impl Cluster {
     }
 
     fn apply_node_fault(&mut self, command: &str, node: usize, jump_ms: i64) -> Result<(), String> {
-        let (world, step) = (&mut self.world, |kind, b, c| Step { at: 0, kind, a: node as u64, b, c });
+        let world = &mut self.world;
+        let step = |kind, b, c| Step { at: 0, kind, a: node as u64, b, c };
         let is_running = world.nodes[node].machine.is_some();
         let is_broker =
             !matches!(world.nodes[node].role, Role::Producer | Role::Consumer { .. } | Role::PopConsumer { .. })

@@ -63,7 +63,8 @@ fn idle_consumer_receives_message_promptly_without_busy_polling() {
 fn slave_failure_does_not_slow_async_master() {
     let mut lab = start_cluster("brokers 1 slaves 1");
     let time = |lab: &mut Lab| {
-        let (start, acked) = (world(lab).time, world(lab).stats.acked + 500);
+        let start = world(lab).time;
+        let acked = world(lab).stats.acked + 500;
         exec(lab, "send 0 500 0");
         while world(lab).stats.acked < acked {
             exec(lab, "advance 1");

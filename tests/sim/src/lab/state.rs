@@ -25,7 +25,8 @@ impl Cluster {
             o.list("nodes", world.nodes.iter().enumerate().take(world.nodes.len() - 1), |out, (id, node)| {
                 json::object(out, |o| self.write_node(o, id, node));
             });
-            let (stats, lost) = (&world.stats, world.oracle.losses);
+            let stats = &world.stats;
+            let lost = world.oracle.losses;
             for (name, number) in [
                 ("sent", stats.sent),
                 ("acked", stats.acked),

@@ -93,7 +93,9 @@ pub struct LightClient {
 impl LightClient {
     /// Creates the client. `brokers` yields the nodes of each broker's replicas.
     pub(super) fn new(brokers: impl Iterator<Item = Vec<usize>>, random: Random, now: Now) -> Self {
-        let (mut links, mut readers, mut consumers) = (Vec::new(), Vec::new(), Vec::new());
+        let mut links = Vec::new();
+        let mut readers = Vec::new();
+        let mut consumers = Vec::new();
         let due = Some(now.mono.plus_ms(BACKOFF_MS));
         for replicas in brokers {
             let link = links.len();
@@ -149,7 +151,8 @@ impl LightClient {
             return self.request(now, link, &send, LightPurpose::Send { topic, half: None });
         }
         for message in messages {
-            let (number, properties) = (message.number, &encode_properties(message, flags));
+            let number = message.number;
+            let properties = &encode_properties(message, flags);
             let send = Request::Send(SendMessage { properties, body: &message.body, ..request });
             let half = (flags.is_transactional() && !(awaits_checks && number % 3 == 0)).then_some(number);
             self.request(now, link, &send, LightPurpose::Send { topic, half });
@@ -201,7 +204,8 @@ impl LightClient {
     }
 
     fn pull(&mut self, now: Now, index: usize) {
-        let (reader, random) = (&mut self.readers[index], &mut self.random);
+        let reader = &mut self.readers[index];
+        let random = &mut self.random;
         if self.links[reader.link].conn.is_none() || random.once_in(6) {
             reader.link = reader.links.start + random.below(reader.links.len() as u64) as usize;
         }
@@ -221,7 +225,8 @@ impl LightClient {
     }
 
     fn on_pulled(&mut self, now: Now, index: usize, response: &Response<'_>) {
-        let (reader, random) = (&mut self.readers[index], &mut self.random);
+        let reader = &mut self.readers[index];
+        let random = &mut self.random;
         let Ok(receipt) = response.pull_receipt() else {
             reader.due = Some(now.mono.plus_ms(if self.is_auditing { BACKOFF_MS } else { POLL_MS }));
             return;
@@ -277,7 +282,9 @@ impl LightClient {
 
 fn encode_properties(message: &Message, flags: SendFlags) -> String {
     let Message { number, target, .. } = *message;
-    let (key, keys, level) = (format!("{number:032X}"), format!("k{}", number / 4), (1 + number % 3).to_string());
+    let key = format!("{number:032X}");
+    let keys = format!("k{}", number / 4);
+    let level = (1 + number % 3).to_string();
     let mut pairs = vec![("UNIQ_KEY", &*key), ("TAGS", tag(number)), ("KEYS", &keys)];
     pairs.extend([(properties::LITE_TOPIC, target.lite), (properties::MULTI_DISPATCH, target.dispatch)]);
     if flags.is_transactional() {
@@ -310,7 +317,8 @@ impl machine::Machine for LightClient {
     fn handle_closed(&mut self, now: Now, conn: ConnId) {
         let Some(link) = self.links.iter().position(|link| link.conn == Some(conn)) else { return };
         let due = Some(now.mono.plus_ms(BACKOFF_MS / 4));
-        (self.links[link].conn, self.links[link].dial_at) = (None, due);
+        self.links[link].conn = None;
+        self.links[link].dial_at = due;
         for (_, pending) in self.pending.extract_if(.., |_, pending| pending.link == link) {
             match pending.purpose {
                 LightPurpose::Pull(reader) => self.readers[reader].due = due,
@@ -358,7 +366,8 @@ impl machine::Machine for LightClient {
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
-        let (dials, pulls) = (self.links.iter().map(|link| link.dial_at), self.readers.iter().map(|reader| reader.due));
+        let dials = self.links.iter().map(|link| link.dial_at);
+        let pulls = self.readers.iter().map(|reader| reader.due);
         let pops = self.consumers.iter().map(|consumer| consumer.due);
         let timeout = self.pending.values().next().map(|pending| pending.deadline);
         dials.chain(pulls).chain(pops).flatten().chain(timeout).min()

@@ -49,7 +49,8 @@ impl World {
         self.blackhole(node, false);
         self.kill(node, false, down);
         let host = &mut self.nodes[node];
-        (host.subnet, host.powered_off) = (host.subnet.wrapping_add(1), true);
+        host.subnet = host.subnet.wrapping_add(1);
+        host.powered_off = true;
         self.coverage.hit_if(is_raft_node, "Raft node moved to a new address");
         if is_namesrv {
             // A broker notices that its connection is dead only when a periodic registration times out.

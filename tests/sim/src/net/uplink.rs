@@ -92,7 +92,8 @@ impl World {
 
     /// Counts `len` bytes against the pending cut of their uplink. Returns the cut if it falls within these bytes.
     fn take_cut(&mut self, from: usize, to: usize, len: usize) -> Option<ByteCut> {
-        let (edge, is_outbound) = (self.bridge_on(from).or(self.bridge_on(to))?, self.bridge_on(from).is_some());
+        let edge = self.bridge_on(from).or(self.bridge_on(to))?;
+        let is_outbound = self.bridge_on(from).is_some();
         let cut = self.edges.cuts.get_mut(&edge).filter(|cut| cut.is_outbound == is_outbound)?;
         if cut.remaining < len {
             return self.edges.cuts.remove(&edge);

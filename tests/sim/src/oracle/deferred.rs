@@ -37,7 +37,8 @@ impl Deliveries {
 impl Oracle {
     /// Records that a producer sent a timer message to topic 0.
     pub fn on_send_timer(&mut self, time: u64, producer: (usize, u64), number: u64, delay_ms: u64) {
-        let (state, delayed) = (SendState::Pending, Some((self.current_clocks.clone(), delay_ms as i64)));
+        let state = SendState::Pending;
+        let delayed = Some((self.current_clocks.clone(), delay_ms as i64));
         let sent =
             SendRecord { topic: 0, producer, sent_at: time, state, ordered: None, key: None, delayed, half: None };
         self.sent.insert(number, sent);

@@ -147,8 +147,8 @@ impl Oracle {
                     && (seen.acked || !self.in_loss_window(**at))
                     && !self.is_destroyed(**at, seen.position)
             });
-            let (missing, reported) =
-                (missing.collect::<Vec<_>>(), state.history.reported.get(&name).copied().unwrap_or(0));
+            let missing = missing.collect::<Vec<_>>();
+            let reported = state.history.reported.get(&name).copied().unwrap_or(0);
             let (first, _) = missing.first().filter(|_| missing.len() as u64 > reported)?;
             Some(format!(
                 "{name} lacks {} messages of {retention:?}, from {first:?} on, and {reported} were reported",

@@ -174,7 +174,8 @@ impl Oracle {
         deleted: Range<u64>,
         subscriptions: &[(String, String)],
     ) {
-        let (start, history) = (deleted.end, &mut self.broker(broker).history);
+        let start = deleted.end;
+        let history = &mut self.broker(broker).history;
         history.deleted_end = history.deleted_end.max(start);
         if !deleted.is_empty() {
             self.ledger.last_deletions.insert(node, deleted);
@@ -225,7 +226,8 @@ impl Oracle {
             }
         }
         let key = (broker, loss.topic.clone(), loss.group.clone());
-        let (parts, topic) = (self.ledger.deleted_parts.entry(node).or_default(), hash_topic(&loss.topic));
+        let parts = self.ledger.deleted_parts.entry(node).or_default();
+        let topic = hash_topic(&loss.topic);
         if loss.is_minimum.is_some() {
             let parts = parts.iter().filter(|id| id.topic_hash == topic).map(|id| id.from.0..id.to.0);
             self.ledger
@@ -306,12 +308,14 @@ impl Oracle {
     /// be dead-lettered.
     pub(super) fn unaccounted(&self) -> Option<String> {
         self.groups.iter().enumerate().find_map(|(index, group)| {
-            let (name, mut reports) = (group_name(index), self.ledger.reported.clone());
+            let name = group_name(index);
+            let mut reports = self.ledger.reported.clone();
             let (number, acked) = self.ledger.acked.iter().find(|(number, acked)| {
                 let is_due = !self.is_rolled_back(**number) && !self.may_be_recalled(**number);
                 !group.consumed.contains(number) && subscribes_to(index, **number) && is_due && self.fate(&name, acked, &mut reports).is_none()
             })?;
-            let (count, copies) = (group.delivered.get(number).unwrap_or(&0), self.ledger.copies_of(acked));
+            let count = group.delivered.get(number).unwrap_or(&0);
+            let copies = self.ledger.copies_of(acked);
             Some(format!("group {index} never consumed message {number} at {:?} (delivered {count} times); its copies: {copies:?}", acked.queue_pos))
         })
     }

@@ -117,7 +117,8 @@ enum Cause {
 
 impl Light {
     pub(super) fn new(plan: &Plan) -> Self {
-        let (cluster, mut light) = (&plan.cluster, Self::default());
+        let cluster = &plan.cluster;
+        let mut light = Self::default();
         if !plan.has_light_queues() {
             return light;
         }
@@ -359,7 +360,8 @@ impl Oracle {
     /// removes the whole queue takes precedence.
     fn loss_cause(&self, time: u64, broker: usize, queue: usize, position: u64) -> Option<Cause> {
         let model = &self.light.brokers[&broker];
-        let (parent, queue) = (parent_of(queue), &model.queues[queue]);
+        let parent = parent_of(queue);
+        let queue = &model.queues[queue];
         let sent_at = queue.entries.get(&position)?.sent_at;
         if parent == Some(DELETED) && model.deletion_received_at >= Some(sent_at) {
             Some(Cause::Deletion)

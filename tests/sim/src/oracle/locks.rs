@@ -68,7 +68,9 @@ impl Oracle {
             let Some(previous) = previous.filter(|previous| previous.client != request.client_id) else { continue };
             self.coverage.hit_if(self.uses_raft, "queue lock changed holder in a Raft group");
             if !previous.is_released && time < previous.time + LOCK_VALIDITY_US {
-                let (client, holder, age_ms) = (&request.client_id, previous.client, (time - previous.time) / 1000);
+                let client = &request.client_id;
+                let holder = previous.client;
+                let age_ms = (time - previous.time) / 1000;
                 return Err((
                     "ORD-4",
                     format!("{client} got the lock on {queue:?}, which {holder} locked {age_ms} ms ago"),

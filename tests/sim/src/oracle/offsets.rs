@@ -110,7 +110,8 @@ impl Oracle {
         let Some(OffsetRequest::Commit(name, queue, _)) = self.requests.remove(&(call.conn.0, call.opaque)) else {
             return;
         };
-        let (broker, key) = (self.broker(node), (name, QueuePosition { broker: node, ..queue }));
+        let broker = self.broker(node);
+        let key = (name, QueuePosition { broker: node, ..queue });
         match broker.overwritten.get_mut(&key).and_then(Vec::pop).flatten() {
             Some(before) => broker.offsets.insert(key, before),
             None => broker.offsets.remove(&key),

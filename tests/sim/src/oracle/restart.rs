@@ -44,7 +44,8 @@ impl Oracle {
         }
         for table in &mut tables {
             for (key, newest) in &broker.offsets {
-                let (saved, restored) = (saved(key), table.remove(key));
+                let saved = saved(key);
+                let restored = table.remove(key);
                 let mut replaced =
                     [&broker.overwritten, &broker.maybe_overwritten].into_iter().filter_map(|of| of.get(key)).flatten();
                 let is_older = replaced.any(|before| before.or(restored) == saved);
@@ -148,7 +149,9 @@ impl Oracle {
             }
         }
         let broker = self.broker(node);
-        (broker.replaced_disk, broker.saving, broker.saved) = (true, None, vec![offsets]);
+        broker.replaced_disk = true;
+        broker.saving = None;
+        broker.saved = vec![offsets];
         // The replacement disk comes from the slave, which may still have messages that the old master lost.
         broker.lost_permanently.clear();
     }
@@ -206,9 +209,11 @@ impl Oracle {
     /// Checks that a recovered store has every acked message, except for unflushed messages that the crash was allowed
     /// to lose. Records the queue offsets that may have been lost, because the broker may assign them again.
     pub fn check_recovery(&mut self, time: u64, node: usize, recovered: &RecoveredStore) -> CheckResult {
-        let (sync, log_end) = (self.sync, recovered.end.0);
+        let sync = self.sync;
+        let log_end = recovered.end.0;
         self.ledger.on_recovered(node, log_end);
-        let (topics, groups) = (self.topics, self.groups.len() as u64);
+        let topics = self.topics;
+        let groups = self.groups.len() as u64;
         let broker = self.broker(node);
         broker.started_at = time;
         // The broker may have deleted old segments and crashed before reporting it, so accept a later log start.
@@ -271,7 +276,10 @@ impl Oracle {
         broker.overwritten.clear();
         broker.maybe_overwritten.clear();
         broker.bounds.clear();
-        (broker.lossy, broker.flushed_at, broker.flushing, broker.flushed_at_acks) = (false, time, None, (0, 0, 0));
+        broker.lossy = false;
+        broker.flushed_at = time;
+        broker.flushing = None;
+        broker.flushed_at_acks = (0, 0, 0);
         broker.recovered_ends.clear();
         let retries = (0..groups).flat_map(|group| (0..topics).map(move |topic| retry_topic(group, topic)));
         let consumed_topics = (0..topics).chain(RETRY..RETRY + groups).map(|topic| (topic, topic_name(topic)));
@@ -296,7 +304,8 @@ impl Oracle {
         // For each queue, find the offsets that clients saw before the crash but that recovery did not restore. The
         // broker may reuse these offsets for new messages, so record them as the queue's loss window.
         for (queue, max) in maxes {
-            let (mut end, mut any_unrecoverable) = (max, false);
+            let mut end = max;
+            let mut any_unrecoverable = false;
             let missing: Vec<QueuePosition> =
                 self.seen.range(queue.at(max)..=queue.at(u64::MAX)).map(|(at, _)| *at).collect();
             for queue_pos in missing {

@@ -56,7 +56,8 @@ impl Oracle {
         if changes.iter().any(|change| change.value == value && !is_acked_before(change, latest.sent_at)) {
             return Ok(());
         }
-        let (expected, sent_ms) = (latest.value, latest.sent_at / 1000);
+        let expected = latest.value;
+        let sent_ms = latest.sent_at / 1000;
         let change = format!("the change to {expected} at {sent_ms} ms was acknowledged");
         Err(("DEL-6", format!("{setting:?} of Raft group {broker} is {value}, although {change}")))
     }

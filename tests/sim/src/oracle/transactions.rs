@@ -14,7 +14,9 @@ impl Oracle {
     /// Records that a producer sent a half message.
     pub fn on_send_half(&mut self, time: u64, producer: (usize, u64), number: u64, topic: u64) {
         let half = Some(TransactionState::default());
-        let (ordered, key, delayed) = (None, None, None);
+        let ordered = None;
+        let key = None;
+        let delayed = None;
         let sent =
             SendRecord { topic, producer, sent_at: time, state: SendState::Pending, ordered, key, delayed, half };
         self.sent.insert(number, sent);

@@ -19,11 +19,14 @@ impl Plan {
         let cluster = &mut plan.cluster;
         cluster.apply_settings("consumers 1 queues 2 ordered 1 body 8 segment 64");
         cluster.seconds = seconds.min(FIRST_ROUND_MS / 1000 + MAX_ROUNDS * ROUND_MS / 1000);
-        (cluster.namesrvs, cluster.brokers, cluster.ntp) = (r.between(1, 2), r.between(2, 3), r.below(2));
+        cluster.namesrvs = r.between(1, 2);
+        cluster.brokers = r.between(2, 3);
+        cluster.ntp = r.below(2);
         cluster.apply_settings(["", "", "slaves 1", "members 3 brokers 2"][r.below(4) as usize]);
         cluster.latency = [200, 2_000, 50_000][r.below(3) as usize];
         cluster.disk = [100, 1_000, 10_000][r.below(3) as usize];
-        let (end, mut owner) = (cluster.seconds * 1000, plan.random_broker(r));
+        let end = cluster.seconds * 1000;
+        let mut owner = plan.random_broker(r);
         plan.push(0, StepKind::CreateCatalog, owner, 0, 0);
         for at in (FIRST_ROUND_MS..end).step_by(2_000) {
             plan.push(at + r.below(2_000), StepKind::Send, 0, 2, 0);
@@ -70,7 +73,8 @@ impl Plan {
             changes.extend((0..r.between(1, 4)).map(|_| (item, r.below(Action::ALL.len() as u64))));
         }
         for (item, action) in changes {
-            let (at, broker) = (at + r.below(16_000), self.random_broker(r));
+            let at = at + r.below(16_000);
+            let broker = self.random_broker(r);
             self.push(at, StepKind::Change, broker, item, action);
             if r.once_in(20) {
                 self.push(at + r.below(200), StepKind::Power, self.replica_mask(broker), r.between(1, 2_000), 0);
@@ -79,10 +83,12 @@ impl Plan {
     }
 
     fn add_catalog_fault(&mut self, r: &mut Random, at: u64, owner: &mut u64) {
-        let (namesrvs, down) = (self.cluster.namesrvs, r.between(1, 12_000));
+        let namesrvs = self.cluster.namesrvs;
+        let down = r.between(1, 12_000);
         let broker = if r.once_in(2) { *owner } else { self.random_broker(r) };
         let node = node::member(&self.cluster, broker as usize, r.below(self.cluster.extra_replicas() + 1)) as u64;
-        let (replicas, producer) = (self.replica_mask(broker), namesrvs + self.cluster.brokers);
+        let replicas = self.replica_mask(broker);
+        let producer = namesrvs + self.cluster.brokers;
         match r.below(12) {
             0 => self.push(at, [StepKind::Kill, StepKind::Stop, StepKind::Pause][r.below(3) as usize], node, down, 0),
             1 => self.push(at, StepKind::Power, if r.once_in(3) { u64::MAX >> 16 } else { replicas }, down, 0),

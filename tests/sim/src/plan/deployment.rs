@@ -32,7 +32,8 @@ impl Plan {
             let count = if r.once_in(2) { r.between(5, 8) } else { 1 };
             // Plain, ordered, delayed or transactional.
             let flags = [0, 0, 0, 0b1, 0b1000, 0b1100][r.below(6) as usize];
-            let (at, producer) = (self.random_time(r), r.below(self.cluster.producers));
+            let at = self.random_time(r);
+            let producer = r.below(self.cluster.producers);
             self.push(at, StepKind::SendLarge, producer, count, size * 16 + flags);
             total += count * size;
         }
@@ -66,7 +67,8 @@ impl Plan {
     fn add_timers(&mut self) {
         let r = &mut Random::salted(self.seed, "timers", 0);
         for at in self.times_around_restarts(r) {
-            let (producer, delay) = (r.below(self.cluster.producers), r.between(500, 15_000));
+            let producer = r.below(self.cluster.producers);
+            let delay = r.between(500, 15_000);
             self.push(at, StepKind::SendTimer, producer, r.between(1, 4), delay);
         }
     }

@@ -116,7 +116,8 @@ impl Generator {
     fn add_workload(&mut self) {
         let cluster = self.plan.cluster.clone();
         for _ in 0..self.r.between(10, 50) {
-            let (at, (broker, stream)) = (self.time(), self.source());
+            let at = self.time();
+            let (broker, stream) = self.source();
             let style =
                 pick(&mut self.r, &[Style::Plain, Style::Plain, Style::Batch, Style::Delayed, Style::Compressed]);
             let (style, count, size) = match self.r.below(40) {
@@ -132,7 +133,8 @@ impl Generator {
             }
         }
         for _ in 0..if cluster.segment > 4096 { 2 } else { 0 } {
-            let (at, (broker, stream)) = (self.time(), self.source());
+            let at = self.time();
+            let (broker, stream) = self.source();
             let size = if self.r.once_in(2) { MAX_BODY } else { self.r.between(1 << 20, MAX_BODY) };
             self.plan.push(
                 at,
@@ -156,7 +158,9 @@ impl Generator {
     /// Schedules a fault, together with the traffic that it should hit.
     fn add_incident(&mut self, kind: u64) {
         let cluster = self.plan.cluster.clone();
-        let (at, edge, source) = (self.time(), self.r.below(cluster.edges), self.source());
+        let at = self.time();
+        let edge = self.r.below(cluster.edges);
+        let source = self.source();
         let longest = pick(&mut self.r, &[50, 2_000, 20_000]);
         let down = self.r.between(1, longest);
         let bridge = edge_node(&cluster, edge as usize, EdgeNode::Bridge) as u64;
@@ -211,9 +215,11 @@ impl Generator {
         if self.plan.cluster.topology == 1 || self.r.once_in(2) && self.plan.cluster.brokers == 1 {
             return;
         }
-        let (broker, kind) = (self.broker_at(0), self.r.below(4));
+        let broker = self.broker_at(0);
+        let kind = self.r.below(4);
         if (kind == 0 || self.r.once_in(4)) && self.plan.cluster.no_lanes == 0 {
-            let (at, down) = (self.time(), self.r.between(1, 5_000));
+            let at = self.time();
+            let down = self.r.between(1, 5_000);
             self.add_bursts_around(at);
             if self.r.once_in(2) {
                 self.plan.push(self.r.between(READY_MS, at), StepKind::Backup, broker, 0, 0);
@@ -229,7 +235,8 @@ impl Generator {
             self.plan.cluster.successor = self.r.between(1, 2);
             self.plan.push(at, StepKind::MoveCenter, 0, 0, self.r.below(2));
             for _ in 0..self.r.below(3) {
-                let (cluster, part) = (&self.plan.cluster, pick(&mut self.r, &EdgeNode::ALL));
+                let cluster = &self.plan.cluster;
+                let part = pick(&mut self.r, &EdgeNode::ALL);
                 let node = edge_node(cluster, cluster.edges as usize, part) as u64;
                 self.plan.push(at + self.r.below(25_000), StepKind::Kill, node, self.r.between(1, 3_000), 0);
             }
@@ -239,19 +246,23 @@ impl Generator {
     /// Sends messages shortly before and after a change of the center, which one edge may miss because it is offline.
     fn add_bursts_around(&mut self, at: u64) {
         for _ in 0..3 {
-            let (source, lead, delay) = (self.source(), self.r.between(1, 300), self.r.below(30_000));
+            let source = self.source();
+            let lead = self.r.between(1, 300);
+            let delay = self.r.below(30_000);
             self.add_burst(at - lead, source);
             self.add_burst(at + delay, source);
         }
         if self.r.once_in(2) {
-            let (edge, duration) = (self.r.below(self.plan.cluster.edges), self.r.between(1_000, 50_000));
+            let edge = self.r.below(self.plan.cluster.edges);
+            let duration = self.r.between(1_000, 50_000);
             self.plan.push(at - self.r.below(300), StepKind::Offline, edge, duration, 0);
         }
     }
 
     /// Takes an edge offline for a month of wall-clock time, while both sides fill several segments.
     fn add_long_outage(&mut self, at: u64, edge: u64, source: (u64, usize)) {
-        let (r, cluster) = (&mut self.r, self.plan.cluster.clone());
+        let r = &mut self.r;
+        let cluster = self.plan.cluster.clone();
         let duration = r.between(15_000, 40_000);
         self.plan.push(at, StepKind::Offline, edge, duration, 0);
         let local = edge_node(&cluster, edge as usize, EdgeNode::Broker) as u64;
@@ -279,7 +290,8 @@ impl Generator {
         let cluster = self.plan.cluster.clone();
         let streams: Vec<usize> =
             (0..STREAMS.len()).filter(|stream| (cluster.streams | 1) >> stream & 1 == 1).collect();
-        let (stream, edge) = (pick(&mut self.r, &streams), self.r.below(cluster.edges) as usize);
+        let stream = pick(&mut self.r, &streams);
+        let edge = self.r.below(cluster.edges) as usize;
         let is_local = !STREAMS[stream].is_inbound || STREAMS[stream].is_outbound && self.r.once_in(2);
         (self.broker_at(if is_local { edge + 1 } else { crate::edge::remote_site(&cluster, edge) }), stream)
     }

@@ -11,7 +11,8 @@ impl Plan {
     #[must_use]
     pub fn with_light_queues(mut self) -> Self {
         let r = &mut Random::salted(self.seed, "light", 0);
-        let (end, brokers) = (self.cluster.seconds * 1000, self.cluster.brokers);
+        let end = self.cluster.seconds * 1000;
+        let brokers = self.cluster.brokers;
         // The first send to each topic makes the client create it.
         for (broker, target) in (0..brokers).flat_map(|broker| (0..TARGETS.len() as u64).map(move |n| (broker, n))) {
             self.push(8_000 + 100 * target, StepKind::SendLight, broker, 1, target * 16);
@@ -59,7 +60,8 @@ impl Plan {
 
 /// Draws an index into [`TARGETS`], weighted by the targets' shares.
 fn random_target(r: &mut Random) -> u64 {
-    let (drawn, mut total) = (r.below(100), 0);
+    let drawn = r.below(100);
+    let mut total = 0;
     let is_drawn = |share| {
         total += share;
         drawn < total

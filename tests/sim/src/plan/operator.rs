@@ -15,9 +15,12 @@ impl Plan {
         plan.cluster.apply_settings(
             "brokers 2 slaves 0 in_sync 0 queues 3 sync 1 work 100 segment 256 bandwidth 0 ntp 1 catalog 1",
         );
-        (plan.cluster.members, plan.cluster.ordered, plan.cluster.seconds) = (3 * r.below(2), r.below(2), seconds);
+        plan.cluster.members = 3 * r.below(2);
+        plan.cluster.ordered = r.below(2);
+        plan.cluster.seconds = seconds;
         plan.add_sends(r);
-        let (cluster, mut at) = (plan.cluster.clone(), 45_000);
+        let cluster = plan.cluster.clone();
+        let mut at = 45_000;
         for kind in [StepKind::MoveKeys, StepKind::MoveKeys, StepKind::Drain] {
             at += r.between(5_000, 5_000 + seconds * 100);
             plan.add_pending_messages(r, at, 0);
@@ -43,11 +46,14 @@ impl Plan {
     #[must_use]
     pub fn with_operator(mut self) -> Self {
         let r = &mut Random::salted(self.seed, "operator", 0);
-        (self.cluster.nack, self.cluster.body) = (20, self.cluster.body.max(1000));
+        self.cluster.nack = 20;
+        self.cluster.body = self.cluster.body.max(1000);
         let cluster = self.cluster.clone();
         for _ in 0..r.between(2, 6) {
-            let (at, broker) = (self.random_time(r), cluster.namesrvs + r.below(cluster.brokers));
-            let (later, topic) = (at + r.between(100, 25_000), r.below(cluster.topics));
+            let at = self.random_time(r);
+            let broker = cluster.namesrvs + r.below(cluster.brokers);
+            let later = at + r.between(100, 25_000);
+            let topic = r.below(cluster.topics);
             self.add_pending_messages(r, at, topic);
             let set_topics = |plan: &mut Self, at, permission| {
                 (0..cluster.topics).for_each(|topic| plan.push(at, StepKind::SetTopic, broker, topic, permission));

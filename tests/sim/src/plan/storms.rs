@@ -22,7 +22,8 @@ impl Plan {
         let mut step = |at, kind, a, b, c| steps.push(Step { at, kind, a, b, c });
         let mut at = 5_000;
         while at < seconds * 1000 {
-            let (topic, delayed) = (u64::from(r.once_in(40)), u64::from(r.once_in(4)));
+            let topic = u64::from(r.once_in(40));
+            let delayed = u64::from(r.once_in(4));
             step(at, StepKind::Send, 0, r.between(1, 4), topic * 16 + delayed * 0b1000);
             at += r.between(100, 600);
         }
@@ -103,13 +104,16 @@ impl Plan {
     /// record ends, and recovery could mistake it for the next record.
     fn lose_log_tails(&mut self, r: &mut Random) -> Vec<Step> {
         self.cluster.apply_settings("members 0 segment 64 body 8");
-        (self.cluster.sync, self.cluster.flush) = (r.below(2), [50, 500, 2000][r.below(3) as usize]);
-        let (broker, mut steps) = (self.cluster.namesrvs, Vec::new());
+        self.cluster.sync = r.below(2);
+        self.cluster.flush = [50, 500, 2000][r.below(3) as usize];
+        let broker = self.cluster.namesrvs;
+        let mut steps = Vec::new();
         let mut step = |at, kind, a, b, c| steps.push(Step { at, kind, a, b, c });
         let mut at = 40_000;
         while at < self.cluster.seconds * 1000 {
             step(at - r.between(1, 60), StepKind::Send, 0, r.between(10, 60), 0);
-            let (down, up) = (r.between(1, 500), r.between(500, 3_000));
+            let down = r.between(1, 500);
+            let up = r.between(500, 3_000);
             if r.once_in(2) {
                 step(at, StepKind::Power, 1 << broker, down, 0);
             } else {
@@ -131,8 +135,8 @@ impl Plan {
     /// leader again shortly after.
     fn depose_leaders(&mut self, r: &mut Random) -> Vec<Step> {
         self.cluster.apply_settings("members 3 segment 256 body 40");
-        let (members, consumer) =
-            (self.members(), self.cluster.namesrvs + self.cluster.brokers + self.cluster.producers);
+        let members = self.members();
+        let consumer = self.cluster.namesrvs + self.cluster.brokers + self.cluster.producers;
         let mut steps = Vec::new();
         let mut step = |at, kind, a, b, c| steps.push(Step { at, kind, a, b, c });
         let mut at = 5_000;
@@ -206,7 +210,8 @@ impl Plan {
         let mut at = 40_000;
         while at < self.cluster.seconds * 1000 {
             let mut members = self.members();
-            let (lagging, damaged) = (members.remove(r.below(3) as usize), members.remove(r.below(2) as usize));
+            let lagging = members.remove(r.below(3) as usize);
+            let damaged = members.remove(r.below(2) as usize);
             step(at, StepKind::Kill, lagging, 17_000, 0);
             step(at + 5_000, StepKind::Send, 0, r.between(5, 30), 0);
             step(at + 14_000, StepKind::Kill, members[0], r.between(8_000, 15_000), 0);
@@ -235,7 +240,8 @@ impl Plan {
         }
         let mut at = 30_000;
         while at < self.cluster.seconds * 1000 {
-            let (member, down) = (members[r.below(3) as usize], r.between(50, 5_000));
+            let member = members[r.below(3) as usize];
+            let down = r.between(50, 5_000);
             match r.below(5) {
                 0 => step(at, StepKind::Power, members.iter().fold(0, |bits, member| bits | 1 << member), down, 0),
                 1 | 2 => step(at, StepKind::Stop, member, down, 0),

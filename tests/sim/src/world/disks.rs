@@ -11,10 +11,12 @@ impl World {
     /// Submits a store request to the node's simulated disk, where it completes after a random latency. The simulator
     /// also chooses at random whether the disk changes immediately or just before the completion.
     pub fn submit_store_request(&mut self, node: usize, request: StoreRequest) {
-        let (max_latency, host) = (self.plan.cluster.disk, &mut self.nodes[node]);
+        let max_latency = self.plan.cluster.disk;
+        let host = &mut self.nodes[node];
         let factor = if let StoreRequest::Write { .. } | StoreRequest::Load { .. } = request { 1 } else { 10 };
         let at = self.time + host.random.between(20, max_latency * factor) * host.disk_slowdown;
-        let (incarnation, executes_at_completion) = (host.incarnation, host.random.once_in(2));
+        let incarnation = host.incarnation;
+        let executes_at_completion = host.random.once_in(2);
         self.oracle.on_disk_request(self.time, node, &request);
         if let StoreRequest::Write { bytes, .. } = &request {
             self.stats.bytes += bytes.len() as u64;

@@ -56,7 +56,8 @@ impl World {
 
     fn verify_cluster(&mut self, end: u64) {
         self.oracle.require_settings_check(self.time);
-        let (mut elapsed, mut audit_delay) = (0, 0);
+        let mut elapsed = 0;
+        let mut audit_delay = 0;
         let stale_seconds = self.stale_until.saturating_sub(end).div_ceil(1_000_000);
         // The bandwidth limit outlasts the faults, and each retry of a large message is another record to replicate.
         let large_bytes = 4 * self.large_bodies.values().sum::<u64>();

@@ -49,7 +49,10 @@ impl World {
         }
         let host = &mut self.nodes[node];
         host.incarnation += 1;
-        (host.timer_at, host.stopping, host.powered_off, host.crash_cuts_power) = (u64::MAX, None, power, false);
+        host.timer_at = u64::MAX;
+        host.stopping = None;
+        host.powered_off = power;
+        host.crash_cuts_power = false;
         host.resync = None;
         host.consumers.clear();
         if power {
@@ -148,9 +151,12 @@ impl World {
     /// The node needs such a copy if it later loses its ConsumeQueue files. It then truncates its log at the corrupt
     /// byte and fetches the rest from a peer, so one peer must also have the rest.
     pub(super) fn corrupt_member(&mut self, of: usize, down: u64) {
-        let (members, random) = (self.members(of), self.nodes[of].random.next());
-        let (node, random) = (members[(random % members.len() as u64) as usize], random >> 8);
-        let (segment, flushed) = (self.plan.cluster.segment << 10, self.nodes[node].trailer_offsets.1);
+        let members = self.members(of);
+        let random = self.nodes[of].random.next();
+        let node = members[(random % members.len() as u64) as usize];
+        let random = random >> 8;
+        let segment = self.plan.cluster.segment << 10;
+        let flushed = self.nodes[node].trailer_offsets.1;
         let own = node::log_segments(&self.nodes[node].disk);
         let at = random % flushed.max(1);
         let name = format!("{:020}", at - at % segment);
@@ -185,8 +191,8 @@ impl World {
     /// not count, because it may no longer be in the group.
     pub(super) fn has_complete_peer(&self, of: usize, node: usize) -> bool {
         let has_all = |other: &usize| {
-            let (own, theirs) =
-                (node::log_segments(&self.nodes[node].disk), node::log_segments(&self.nodes[*other].disk));
+            let own = node::log_segments(&self.nodes[node].disk);
+            let theirs = node::log_segments(&self.nodes[*other].disk);
             let has = |(name, bytes): (&String, &Vec<u8>)| {
                 theirs.get(name).is_some_and(|candidate| candidate.starts_with(bytes))
             };
@@ -270,7 +276,8 @@ impl World {
         }
         let slave = node::member(cluster, node, 1);
         let Some(Machine::Broker(broker, _)) = &self.nodes[slave].machine else { return };
-        let (end, is_stable) = (broker.status().end, self.nodes[slave].started_at + 10_000_000 < self.time);
+        let end = broker.status().end;
+        let is_stable = self.nodes[slave].started_at + 10_000_000 < self.time;
         if let Some(at) = newest.filter(|_| is_stable) {
             self.oracle.on_replicated(node, at.0);
         }
@@ -327,13 +334,14 @@ impl World {
     /// Describes how a replica's tables differ from its master's, if they do.
     fn table_difference(&self, master: usize, slave: usize) -> Option<String> {
         let [theirs, own] = [master, slave].map(|node| &self.nodes[node].disk);
-        let (topics, replica_topics) =
-            (node::topics(theirs, self.plan.cluster.topics), node::topics(own, self.plan.cluster.topics));
+        let topics = node::topics(theirs, self.plan.cluster.topics);
+        let replica_topics = node::topics(own, self.plan.cluster.topics);
         if let Some(topic) = topics.into_iter().find(|topic| !replica_topics.contains(topic)) {
             return Some(format!("lacks topic {topic}"));
         }
         let offsets = |disk| node::group_offsets(disk, self.plan.cluster.groups);
-        let (theirs, own) = (offsets(theirs), offsets(own));
+        let theirs = offsets(theirs);
+        let own = offsets(own);
         (theirs != own).then(|| format!("has consumer offsets {own:?}, but its master has {theirs:?}"))
     }
 
@@ -345,7 +353,8 @@ impl World {
                 self.cover("store failed");
                 self.oracle.on_store_failed(self.time, node);
                 // An operator notices the failure and restarts the process.
-                let (time, incarnation) = (self.time, self.nodes[node].incarnation);
+                let time = self.time;
+                let incarnation = self.nodes[node].incarnation;
                 let at = time + self.nodes[node].random.between(100_000, 10_000_000);
                 self.push(at, Event::Work { node, incarnation, action: ScheduledAction::Restart });
             }
@@ -451,8 +460,11 @@ impl World {
         let seed = self.nodes[node].random.next();
         let host = &mut self.nodes[node];
         host.started_at = self.time;
-        (host.powered_off, host.trailer_offsets) = (false, (0, 0));
-        let (now, incarnation, role) = (host.now(self.time), host.incarnation, host.role);
+        host.powered_off = false;
+        host.trailer_offsets = (0, 0);
+        let now = host.now(self.time);
+        let incarnation = host.incarnation;
+        let role = host.role;
         if node < self.plan.cluster.namesrvs as usize || matches!(role, Role::Edge { part: EdgeNode::NameServer, .. }) {
             let mut config = NamesrvConfig::default();
             config.auth.inner = self.inner_credentials();

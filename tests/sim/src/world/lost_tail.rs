@@ -58,7 +58,8 @@ impl World {
             disk.erase(&format!("{STORE}/commitlog/{name}"));
         } else {
             self.cover("Raft node's log tail zeroed");
-            let (path, end) = (format!("{STORE}/commitlog/{name}"), segment.len() as u64);
+            let path = format!("{STORE}/commitlog/{name}");
+            let end = segment.len() as u64;
             // The flush trailer follows the last record.
             disk.zero(&path, end.saturating_sub(bytes)..self.plan.cluster.segment << 10);
         }

@@ -20,7 +20,8 @@ use crate::workload::{group_name, topic_name};
 
 impl World {
     pub(super) fn apply_operation(&mut self, &Step { kind, a, b, c, .. }: &Step) {
-        let (broker, cluster) = (a as usize, &self.plan.cluster);
+        let broker = a as usize;
+        let cluster = &self.plan.cluster;
         let replicas = match broker {
             _ if self.brokers().contains(&broker) => cluster.extra_replicas(),
             _ if broker < self.nodes.len() && self.is_edge_broker(broker) => 0,
@@ -58,7 +59,8 @@ impl World {
             (StepKind::Retire, _) => {
                 for node in nodes {
                     let host = &mut self.nodes[node];
-                    (host.is_retired, host.stopping) = (true, host.machine.is_some().then_some(self.time));
+                    host.is_retired = true;
+                    host.stopping = host.machine.is_some().then_some(self.time);
                     self.with(node, Machine::stop);
                 }
             }

@@ -97,7 +97,8 @@ impl World {
             StepKind::Rot if self.plan.cluster.in_sync > 1 => {}
             StepKind::Rot => {
                 self.kill(node, false, down);
-                let (segment, random) = (self.plan.cluster.segment << 10, self.nodes[node].random.next());
+                let segment = self.plan.cluster.segment << 10;
+                let random = self.nodes[node].random.next();
                 if let Some(at) = self.oracle.pick_corruption_offset(node, random) {
                     let path = format!("{STORE}/commitlog/{:020}", at - at % segment);
                     if self.nodes[node].disk.corrupt(&path, at % segment, |byte| byte ^ 0x10) {

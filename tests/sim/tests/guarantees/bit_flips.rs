@@ -45,11 +45,13 @@ fn bit_flip_is_detected_or_harmless() {
         assert!(kinds.contains_key(expected), "{expected} is not among {:?}", kinds.keys());
     }
     let mut random = Random::salted(11, "flips", 0);
-    let (mut lost_count, mut flipped) = (0, 0);
+    let mut lost_count = 0;
+    let mut flipped = 0;
     for n in 0..FLIPS {
         let (kind, files) = kinds.iter().nth(n as usize % kinds.len()).expect("the index is in range");
         let (path, used) = &files[random.below(files.len() as u64) as usize];
-        let (at, bit) = (used[random.below(used.len() as u64) as usize], random.below(8));
+        let at = used[random.below(used.len() as u64) as usize];
+        let bit = random.below(8);
         let corrupted = disk.snapshot();
         flipped += u64::from(corrupted.corrupt(path, at, |byte| byte ^ 1 << bit));
         let store = open(&corrupted).unwrap_or_else(|error| panic!("{path}, byte {at}, bit {bit}: {error}"));

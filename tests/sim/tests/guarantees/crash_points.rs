@@ -47,12 +47,14 @@ fn recover_and_check(disk: &SimFs, expected: &Expected) -> LogPos {
 #[test]
 fn power_failure_at_any_operation_loses_only_unflushed_tail() {
     let (disk, expected) = run_until_crash(None);
-    let (first, last) = (SimFs::new(7), disk.operations());
+    let first = SimFs::new(7);
+    let last = disk.operations();
     open(&first).expect("a new store opens");
     let first = first.operations() + 1;
     assert!(expected.sent.last().expect("messages were appended").at.0 > 2 * SEGMENT, "the log spans three segments");
     assert!(last > 400, "{last} operations");
-    let (mut lost, mut interrupted) = (0, 0);
+    let mut lost = 0;
+    let mut interrupted = 0;
     for crash_point in first..=last {
         let (crashed, expected) = run_until_crash(Some(crash_point));
         for seed in 0..SEEDS_PER_CRASH {
@@ -119,7 +121,8 @@ fn interrupted_reset_leaves_a_prefix_of_the_old_log_or_only_the_new_one() {
     let segments = |disk: &SimFs| -> Vec<u64> {
         disk.files().iter().filter_map(|(name, _)| name.strip_prefix("store/commitlog/")?.parse().ok()).collect()
     };
-    let (old, new) = (segments(&original), 1000 * SEGMENT);
+    let old = segments(&original);
+    let new = 1000 * SEGMENT;
     assert!(old.len() > 1, "{old:?}");
     for point in 0.. {
         let disk = original.snapshot();

@@ -15,7 +15,8 @@ fn unmodified_producer_stores_no_duplicate_on_a_topic_with_the_attribute() {
     let step = |at, kind, a, b, c| Step { at, kind, a, b, c };
     plan.steps = vec![step(10_000, StepKind::SetTopic, 1, 0, 6 + 16)];
     for n in 0..540 {
-        let (at, member) = (15_000 + n * 1000, MEMBERS[n as usize / 6 % 3]);
+        let at = 15_000 + n * 1000;
+        let member = MEMBERS[n as usize / 6 % 3];
         let (fault, node) = if n % 6 == 0 { (StepKind::Kill, member) } else { (StepKind::Reset, PRODUCER) };
         plan.steps.extend([step(at, StepKind::Send, 0, 8, 0), step(at + 3 + n % 5, fault, node, 3000, 0)]);
     }

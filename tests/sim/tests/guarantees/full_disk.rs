@@ -43,7 +43,8 @@ fn store_on_full_disk_serves_messages_and_persists_queues_later() {
     }
 
     let store = open(&disk).expect("the store opens on a full disk");
-    let (backend, recovered) = (store.backend, store.recovered);
+    let backend = store.backend;
+    let recovered = store.recovered;
     let now = |ms: u64| Now { mono: Instant(ms * 1000), wall: Unix(TIME + ms as i64) };
     // Prevent retention from deleting messages.
     let retention = RetentionPolicy { clean_forcibly: Some(false), ..RetentionPolicy::default() };

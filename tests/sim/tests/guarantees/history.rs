@@ -78,7 +78,8 @@ impl StoreWriter {
 
     pub fn append(&mut self, body: usize) -> Result<(), StoreError> {
         let n = self.expected.sent.len();
-        let (queue_id, key) = (n as u32 % QUEUES, format!("key-{n}"));
+        let queue_id = n as u32 % QUEUES;
+        let key = format!("key-{n}");
         let topic = self.queues.intern("T");
         let offset = self.queues.next_offset(topic, queue_id);
         let properties = format!("TAGS\u{1}t\u{2}KEYS\u{1}{key}\u{2}");
@@ -219,7 +220,8 @@ pub struct ReadBack {
 /// Reads every `step`th message through its queue, as a consumer does. Panics if a message differs from what was
 /// appended.
 pub fn read_all(opened_store: &OpenedStore<SimFs>, expected: &Expected, step: usize) -> ReadBack {
-    let (end, queues) = (opened_store.recovered.end, &opened_store.recovered.queues);
+    let end = opened_store.recovered.end;
+    let queues = &opened_store.recovered.queues;
     let retained = expected.sent.iter().filter(|sent| sent.at < end).count();
     for queue_id in 0..QUEUES {
         let max = queues.topic_key("T").map_or(0, |topic| queues.bounds(topic, queue_id).max);
@@ -262,7 +264,9 @@ pub fn read_all(opened_store: &OpenedStore<SimFs>, expected: &Expected, step: us
 
 /// Returns whether an index query by key finds the message.
 pub fn found_by_key(opened_store: &OpenedStore<SimFs>, sent: &Sent) -> bool {
-    let (topic, key, log_end) = ("T".into(), sent.key.clone(), opened_store.recovered.end);
+    let topic = "T".into();
+    let key = sent.key.clone();
+    let log_end = opened_store.recovered.end;
     let miss = CacheMiss::Index {
         topic,
         key,

@@ -44,7 +44,8 @@ const NAMES: [&str; 20] = [
 
 /// Returns the records and end-of-segment fillers in the log of the uncorrupted store, with their physical offsets.
 fn records() -> Vec<(LogPos, Vec<u8>)> {
-    let (mut at, mut all) = (0, Vec::new());
+    let mut at = 0;
+    let mut all = Vec::new();
     for number in 0..MESSAGES {
         let body = vec![number as u8; 3000 + number as usize];
         let record = NewRecord {
@@ -165,7 +166,8 @@ fn open_and_read(disk: &SimFs) -> Option<Vec<(String, u32, u64, u64)>> {
         for queue_id in 0..count.min(64) {
             let bounds = queues.bounds(key, queue_id);
             ends.push((topic.clone(), queue_id, bounds.min, bounds.max));
-            let (mut units, end) = (Vec::new(), bounds.max.min(bounds.min + 100));
+            let mut units = Vec::new();
+            let end = bounds.max.min(bounds.min + 100);
             while bounds.min + (units.len() as u64) < end {
                 let from = bounds.min + units.len() as u64;
                 let Err(miss) = queues.read(key, queue_id, from, (end - from) as usize, &mut units) else { continue };

@@ -53,7 +53,8 @@ impl Trial {
     /// Makes a broker read-only, and leaves it to the printed remedy to undo that.
     pub(super) fn block_writes(&mut self) -> Option<()> {
         let broker = self.draw_spare_broker()?;
-        let (address, fact) = (self.masters().remove(&broker)?, Fact::Writable(broker.clone()));
+        let address = self.masters().remove(&broker)?;
+        let fact = Fact::Writable(broker.clone());
         // Keys move without a pause, and a topic that only this broker has accepts no messages.
         self.load.ledger().may_reorder = true;
         self.load.ledger().is_unplanned = true;

@@ -29,7 +29,8 @@ impl Trial {
 
     pub(super) fn change_user(&mut self) -> Option<()> {
         self.features.users.then_some(())?;
-        let (user, password) = (self.random.pick(&USERS), self.random.pick(&PASSWORDS));
+        let user = self.random.pick(&USERS);
+        let password = self.random.pick(&PASSWORDS);
         let fact = Fact::Password(user);
         match (self.model.value(&fact).map(str::to_owned), self.random.below(5)) {
             (None, _) => {
@@ -60,13 +61,14 @@ impl Trial {
     }
 
     pub(super) fn change_permission(&mut self) -> Option<()> {
-        let (user, topic) = (self.random.pick(&USERS), self.random.pick(&TOPICS));
+        let user = self.random.pick(&USERS);
+        let topic = self.random.pick(&TOPICS);
         self.model.value(&Fact::Password(user))?;
         let facts = ACTIONS.map(|action| Fact::Permission(user, topic, action));
         let entry = format!("-s User:{user} -r Topic:{topic}");
         if facts.iter().all(|fact| self.model.value(fact).is_none()) {
-            let (action, command) =
-                (self.random.pick(&ACTIONS), self.random.pick(&["admin createAcl ", "admin updateAcl "]));
+            let action = self.random.pick(&ACTIONS);
+            let command = self.random.pick(&["admin createAcl ", "admin updateAcl "]);
             let own = format!("user grant {user} --topic {topic} --actions {action}");
             let line = self.draw_form(&own, &format!("{command}{entry} -a {action}"));
             self.change(&line, &[(Fact::Permission(user, topic, action), "allowed")]);
@@ -81,7 +83,8 @@ impl Trial {
     }
 
     pub(super) fn change_topic(&mut self) -> Option<()> {
-        let (fact, queues) = (Fact::Topic("spare", QUEUES), self.random.pick(&["1", "3"]));
+        let fact = Fact::Topic("spare", QUEUES);
+        let queues = self.random.pick(&["1", "3"]);
         if self.features.retention && self.random.one_in(3) {
             let topic = self.random.pick(&TOPICS);
             let (flag, hours) = self.random.pick(&[("30d", "720"), ("forever", FOREVER)]);
@@ -117,7 +120,8 @@ impl Trial {
     }
 
     pub(super) fn change_group(&mut self) -> Option<()> {
-        let (fact, retries) = (Fact::Retries("auditors"), self.random.pick(&["3", "5", "8"]));
+        let fact = Fact::Retries("auditors");
+        let retries = self.random.pick(&["3", "5", "8"]);
         let own = if self.random.one_in(3) {
             let file = format!(r#"{{"groups":{{"auditors":{{"retries":{retries}}}}}}}"#);
             fs::write(self.servers.dir.join(&format!("retries-{retries}.json")), file).expect("write the file");
@@ -140,7 +144,9 @@ impl Trial {
 
     /// Changes the offsets and dead letters of a group that has consumed one of four messages.
     pub(super) fn handle_backlog(&mut self) -> Option<()> {
-        let (broker, lag, dead) = (self.draw_broker(), Fact::Group("idle", "lag"), Fact::Group("idle", "deadLetters"));
+        let broker = self.draw_broker();
+        let lag = Fact::Group("idle", "lag");
+        let dead = Fact::Group("idle", "deadLetters");
         self.run(&format!("topic create backlog --queues 1 --broker {broker}"));
         self.run("produce backlog 1 2 3 4");
         self.run("consume backlog --group idle --from earliest --count 1");

@@ -66,7 +66,8 @@ impl<S: Store> Broker<S> {
 
     /// `tags` is the tag code of the record's queue entry, which for a delay level is the due time.
     fn inspect_deferred(&self, record: &Record<'_>, tags: i64) -> Inspection {
-        let (offset, progress) = (record.queue_offset as u64, &self.deferred.progress);
+        let offset = record.queue_offset as u64;
+        let progress = &self.deferred.progress;
         let (is_waiting, due_at) = match (record.topic, TimerDeadline::from_properties(record.properties)) {
             (SCHEDULE_TOPIC, _) => (offset >= progress.next_in_level(record.queue_id as u8), Some(tags)),
             (TIMER_TOPIC, Some(due)) => (!progress.is_timer_finished(offset, slot_of(due.out_ms)), Some(due.at)),
@@ -78,7 +79,9 @@ impl<S: Store> Broker<S> {
     }
 
     fn inspect(&self, queue: &GroupQueue, record: &Record<'_>) -> Inspection {
-        let ((group, topic, id), offset, offsets) = (queue, record.queue_offset, &self.tables.offsets);
+        let (group, topic, id) = queue;
+        let offset = record.queue_offset;
+        let offsets = &self.tables.offsets;
         if self.lite_progress(group, topic).is_some() {
             return self.inspect_lite(group, record);
         }

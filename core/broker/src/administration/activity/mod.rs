@@ -56,7 +56,9 @@ impl<S: Store> Broker<S> {
     fn observe_stalls(&mut self) {
         let earlier = core::mem::take(&mut self.observations.stalls);
         for key in self.clients.claims.keys().chain(self.clients.pullers.keys()) {
-            let (group, topic, id) = (&*key.0, self.log.queues().topic_name(key.1), key.2);
+            let group = &*key.0;
+            let topic = self.log.queues().topic_name(key.1);
+            let id = key.2;
             let Some(offset) = self.tables.offsets.pull_start(group, topic, id) else { continue };
             if self.tables.offsets.pull_offset(group, topic, id) > Some(offset)
                 && self.puller_of(key).is_some()
@@ -72,7 +74,9 @@ impl<S: Store> Broker<S> {
     /// Notes the message at which each queue stands. Runs every 10 s.
     pub(crate) fn observe_groups(&mut self) {
         self.observe_stalls();
-        let (offsets, now, seen) = (&self.tables.offsets, self.now.mono, &mut self.observations);
+        let offsets = &self.tables.offsets;
+        let now = self.now.mono;
+        let seen = &mut self.observations;
         seen.workers.retain(|_, until| *until > now);
         let mut queues = OrdSet::<GroupQueue>::new();
         let name = |key| self.log.queues().topic_name(key).into();
@@ -82,7 +86,8 @@ impl<S: Store> Broker<S> {
         seen.heads.retain(|queue, _| queues.contains(queue));
         for queue in queues {
             let (group, topic, id) = &queue;
-            let (committed, head) = (offsets.get(group, topic, *id).unwrap_or(0), seen.heads.get(&queue));
+            let committed = offsets.get(group, topic, *id).unwrap_or(0);
+            let head = seen.heads.get(&queue);
             // A consumer can report a failure before it commits the previous message.
             if head.is_some_and(|it| it.retry.is_some() && it.offset >= committed)
                 || offsets.has_pending_reset(group, topic, *id)

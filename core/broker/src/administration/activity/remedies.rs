@@ -24,7 +24,9 @@ impl<S: Store> Broker<S> {
         queue: &GroupQueue,
         record: &Record<'_>,
     ) -> HandlerResult<S::LogSlice> {
-        let ((group, topic, id), offset, now) = (queue, record.queue_offset, self.now);
+        let (group, topic, id) = queue;
+        let offset = record.queue_offset;
+        let now = self.now;
         let refuse =
             |reason: &str| Err(Refusal::new(Code::ILLEGAL_OPERATION, format!("cannot skip the message: {reason}")));
         let min = self.known_bounds(self.existing_topic(topic)?.key, *id).min as i64;

@@ -67,7 +67,8 @@ impl<S: Store> Broker<S> {
         allows_stale: bool,
         on_topic: &mut dyn FnMut(&str, u64),
     ) -> GroupActivity {
-        let (members, offsets) = (self.clients.groups.consumers(group), &self.tables.offsets);
+        let members = self.clients.groups.consumers(group);
+        let offsets = &self.tables.offsets;
         let consumers = self.consumer_count(group) as u64;
         let heads = || {
             let heads = self.observations.heads_of(group).filter(|_| consumers > 0);
@@ -116,9 +117,11 @@ impl<S: Store> Broker<S> {
 
     /// Describes a group's subscription to each of `topics`. A retry topic counts toward its topic.
     fn topic_activities(&self, activity: &GroupActivity, topics: &OrdSet<String>) -> Vec<TopicActivity> {
-        let (group, mut all) = (&*activity.group, OrdMap::<&str, TopicActivity>::new());
+        let group = &*activity.group;
+        let mut all = OrdMap::<&str, TopicActivity>::new();
         for name in topics {
-            let (topic, queues) = (retried_topic(name, group).unwrap_or(name), self.read_queues(name));
+            let topic = retried_topic(name, group).unwrap_or(name);
+            let queues = self.read_queues(name);
             if !topics.contains(topic) || topic.starts_with('%') {
                 continue;
             }
@@ -160,7 +163,8 @@ impl<S: Store> Broker<S> {
         let Some((key, queues)) = self.read_queues(topic) else { return Some(0) };
         let mut oldest = Some(0);
         for id in 0..queues {
-            let (offsets, bounds) = (&self.tables.offsets, self.known_bounds(key, id));
+            let offsets = &self.tables.offsets;
+            let bounds = self.known_bounds(key, id);
             let committed = offsets.get(group, topic, id).unwrap_or(0).max(bounds.min as i64);
             let (popped, next) = offsets.in_flight_stats(group, topic, id).unwrap_or((0, committed));
             let waiting = (bounds.max as i64 - next).max(0) as u64;

@@ -23,7 +23,8 @@ impl<S: Store> Broker<S> {
 
     /// Applies [`Users::define_role`] to the token role of a standalone broker, and saves any change.
     pub fn define_token_role(&mut self, password: &str, policies: &[u8]) -> Result<(), Refusal> {
-        let (role, mut users) = (&self.config.auth.tokens.role, self.tables.access.users().clone());
+        let role = &self.config.auth.tokens.role;
+        let mut users = self.tables.access.users().clone();
         users.define_role(role, password, policies)?;
         if users != *self.tables.access.users() {
             AccessControl::copy_user(&mut self.tables.access, role, &users);

@@ -15,9 +15,11 @@ const MAX_PAGE: i32 = 2000;
 impl<S: Store> Broker<S> {
     /// Responds with the topics or consumer groups from index `from`, and with their total number.
     pub(crate) fn config_page(&self, is_groups: bool, from: i32, max: Option<i32>) -> Reply<S::LogSlice> {
-        let (topics, groups) = (&self.tables.topics, &self.tables.groups);
+        let topics = &self.tables.topics;
+        let groups = &self.tables.groups;
         let total = if is_groups { groups.len() } else { topics.len() };
-        let (from, max) = (from.max(0) as usize, max.unwrap_or(MAX_PAGE).clamp(1, MAX_PAGE) as usize);
+        let from = from.max(0) as usize;
+        let max = max.unwrap_or(MAX_PAGE).clamp(1, MAX_PAGE) as usize;
         // Apache's client stops when only one entry is left, so that entry joins the page before it.
         let count = max + usize::from(from + max + 1 == total);
         let (field, body) = if is_groups {

@@ -92,7 +92,8 @@ impl<S: Store> Broker<S> {
         request: Admin<'_>,
     ) -> HandlerResult<S::LogSlice> {
         let Some(conn) = self.clients.groups.consumers(group).and_then(|group| group.conn_of(client)) else {
-            let (group, client) = (group.escape_debug(), client.escape_debug());
+            let group = group.escape_debug();
+            let client = client.escape_debug();
             return Err(Refusal::new(Code::SYSTEM_ERROR, format!("The Consumer <{group}> <{client}> not online")));
         };
         self.check_forward_limit()?;
@@ -145,7 +146,8 @@ impl<S: Store> Broker<S> {
                 slice
             }
             Err(missing) if !direct.loaded || missing.is_kept() => {
-                let (call, direct) = (direct.call, DirectConsume { loaded: true, ..direct });
+                let call = direct.call;
+                let direct = DirectConsume { loaded: true, ..direct };
                 self.park_load(missing, call, move |broker, now, _| broker.run_direct_consume(now, direct));
                 return Ok(None);
             }

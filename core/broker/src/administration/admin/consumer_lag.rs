@@ -36,7 +36,8 @@ impl<S: Store> Broker<S> {
             names = self.topics_of_group(group);
             names.extend(self.uncommitted_retry_topic(group));
         }
-        let (group, selected) = (String::from(group), names.clone());
+        let group = String::from(group);
+        let selected = names.clone();
         self.with_current_bounds(call, &|topic| selected.iter().any(|name| name == topic), move |broker| {
             broker.with_store_times(call, StoreTimes::default(), move |broker, times| {
                 let mut all = ConsumeStats::default();
@@ -77,7 +78,8 @@ impl<S: Store> Broker<S> {
                 )
             };
             let expired = self.expired_end(key, id) as i64;
-            let (consumer, pull) = (consumer.max(expired), pull.max(expired));
+            let consumer = consumer.max(expired);
+            let pull = pull.max(expired);
             let unclaimed = self.tables.offsets.count_unclaimed(&(group.into(), topic.into(), id), i64::MAX);
             let offsets = ConsumeOffset {
                 broker: self.log.queues().bounds(key, id).max as i64,
@@ -94,7 +96,9 @@ impl<S: Store> Broker<S> {
     /// Returns the offsets and lag of all consumer groups, by topic.
     pub(crate) fn all_consume_stats(&mut self, times: &mut StoreTimes, order: bool) -> HandlerResult<S::LogSlice> {
         let groups: Vec<String> = self.tables.offsets.groups().map(String::from).collect();
-        let (mut list, mut lag, mut in_flight) = (Vec::new(), 0, 0);
+        let mut list = Vec::new();
+        let mut lag = 0;
+        let mut in_flight = 0;
         for group in groups {
             let ordered =
                 |name: &String| !order || self.tables.topics.get(name).is_some_and(|topic| topic.config.order);
@@ -119,7 +123,8 @@ impl<S: Store> Broker<S> {
         group: &str,
     ) -> HandlerResult<S::LogSlice> {
         let topic_entry = self.existing_topic(topic)?;
-        let (key, queues) = (topic_entry.key, topic_entry.config.write_queues as u32);
+        let key = topic_entry.key;
+        let queues = topic_entry.config.write_queues as u32;
         let now = self.now.wall.0;
         if let Some(lite) = self.lite_progress(group, topic) {
             let delay = lite.oldest.map_or(0, |at| now - at.0);

@@ -108,7 +108,8 @@ impl<S: Store> Broker<S> {
                 self.consume_directly(now, call, (group, client), message, topic)
             }
             Admin::TimeSpan { topic, group } => {
-                let (name, group) = (String::from(topic), String::from(group));
+                let name = String::from(topic);
+                let group = String::from(group);
                 self.with_current_bounds(call, &|other| other == topic, move |broker| {
                     broker.with_store_times(call, StoreTimes::default(), move |broker, times| {
                         broker.consume_time_span(times, &name, &group)
@@ -130,8 +131,10 @@ impl<S: Store> Broker<S> {
             Admin::Queue { topic, queue_id, index, count, group } => {
                 let key = self.existing_topic(topic)?.key;
                 let queue_id = u32::try_from(queue_id).unwrap_or(u32::MAX);
-                let (from, count) = (index.max(0) as u64, count.clamp(0, MAX_UNITS) as usize);
-                let (group, units) = (group.map(String::from), Vec::new());
+                let from = index.max(0) as u64;
+                let count = count.clamp(0, MAX_UNITS) as usize;
+                let group = group.map(String::from);
+                let units = Vec::new();
                 let query = ConsumeQueueQuery { call, topic: topic.into(), key, queue_id, from, count, group, units };
                 self.with_current_bounds(call, &|other| other == topic, |broker| broker.run_consume_queue_query(query))
             }
@@ -152,7 +155,8 @@ impl<S: Store> Broker<S> {
                 let flushed = self.log.watermark(Watermark::Flushed).0.to_string();
                 let fields =
                     [("masterHaAddress", address.clone()), ("masterFlushOffset", flushed), ("masterAddress", address)];
-                let (fields, body) = (fields.into(), Vec::new());
+                let fields = fields.into();
+                let body = Vec::new();
                 Ok(Some(Reply::Generic(GenericResponse { code: Code::SUCCESS, fields, body, slices: Vec::new() })))
             }
             Admin::HaStatus => Ok(Some(Reply::Body(self.ha_status().encode()))),
@@ -220,7 +224,8 @@ impl<S: Store> Broker<S> {
         let OffsetRange { min, max } = self.known_bounds(query.key, query.queue_id);
         let from = query.from.max(min);
         while query.units.len() < query.count && from + (query.units.len() as u64) < max {
-            let (at, left) = (from + query.units.len() as u64, query.count - query.units.len());
+            let at = from + query.units.len() as u64;
+            let left = query.count - query.units.len();
             if let Err(missing) = self.log.queues().read(query.key, query.queue_id, at, left, &mut query.units) {
                 self.park_load(missing, query.call, move |broker, _, _| broker.run_consume_queue_query(query));
                 return Ok(None);

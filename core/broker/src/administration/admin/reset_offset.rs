@@ -48,7 +48,8 @@ impl<S: Store> Broker<S> {
         if self.is_lite_reset(group, topic) {
             return self.reset_lite_offsets(call, group, topic, to);
         }
-        let (group, name) = (group.to_owned(), topic.to_owned());
+        let group = group.to_owned();
+        let name = topic.to_owned();
         self.with_current_bounds(call, &|other| other == topic, move |broker| {
             broker.start_reset(call, &group, &name, to)
         })
@@ -56,7 +57,8 @@ impl<S: Store> Broker<S> {
 
     fn start_reset(&mut self, call: Call, group: &str, topic: &str, to: ResetTarget) -> HandlerResult<S::LogSlice> {
         let entry = self.existing_topic(topic)?;
-        let (key, config) = (entry.key, &entry.config);
+        let key = entry.key;
+        let config = &entry.config;
         let count = if self.config.server_side_reset { config.read_queues } else { config.write_queues };
         if self.config.server_side_reset && self.tables.groups.get(group).is_none() {
             let reason = format!("consumer group [{}] does not exist on this broker", group.escape_debug());
@@ -73,13 +75,15 @@ impl<S: Store> Broker<S> {
         if !all && to.offset != -1 {
             let bounds = self.known_bounds(key, queues[0]);
             if !(bounds.min as i64..=bounds.max as i64).contains(&to.offset) {
-                let (min, max) = (bounds.min, bounds.max);
+                let min = bounds.min;
+                let max = bounds.max;
                 let reason = format!("Target offset {} not in consume queue range [{min}-{max}]", to.offset);
                 return Err(Refusal::new(Code::SYSTEM_ERROR, reason));
             }
             offsets.push(to.offset);
         }
-        let (group, topic) = (group.to_owned(), topic.to_owned());
+        let group = group.to_owned();
+        let topic = topic.to_owned();
         self.run_reset(PendingReset { call, group, topic, key, queues, offsets, at: to.at, force: to.force })
     }
 

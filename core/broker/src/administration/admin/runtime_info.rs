@@ -32,7 +32,9 @@ impl<S: Store> Broker<S> {
         let (consumers, producers) = self.clients.groups.counts();
         let flush = if self.config.flush == FlushMode::Sync { "SYNC_FLUSH" } else { "ASYNC_FLUSH" };
         let ms = now.mono.ms_since(self.statistics.started.mono);
-        let (day, hour, minute) = (ms / 86_400_000, ms / 3_600_000 % 24, ms / 60_000 % 60);
+        let day = ms / 86_400_000;
+        let hour = ms / 3_600_000 % 24;
+        let minute = ms / 60_000 % 60;
         let mut add = |key: &str, value: String| entries.push((key.into(), value));
         for (key, value) in [
             ("bootTimestamp", self.statistics.started.wall.0.to_string()),
@@ -114,7 +116,8 @@ impl<S: Store> Broker<S> {
         add("pageCacheLockTimeMills", "0".into());
         if let Some(topic) = self.log.queues().topic_key(SCHEDULE_TOPIC) {
             for (index, next) in self.deferred.progress.levels() {
-                let (level, end) = (u32::from(index) + 1, self.log.queues().bounds(topic, index.into()).max);
+                let level = u32::from(index) + 1;
+                let end = self.log.queues().bounds(topic, index.into()).max;
                 add(&format!("scheduleMessageOffset_{level}"), format!("{next},{end}"));
             }
         }
@@ -156,7 +159,8 @@ impl<S: Store> Broker<S> {
         let Amount { count: stored, bytes } = self.statistics.stored();
         let recent = |counter| self.statistics.recent(counter, now.wall).map(Window::milli_rate);
         let rates = |rates: [u64; 3]| rates.map(format_thousandths).join(" ");
-        let (found, missed) = (recent(BrokerCounter::Found), recent(BrokerCounter::Missed));
+        let found = recent(BrokerCounter::Found);
+        let missed = recent(BrokerCounter::Missed);
         let sends = &self.statistics.send_latency;
         let quantile = |per_mille| {
             let duration = sends.quantile(per_mille);

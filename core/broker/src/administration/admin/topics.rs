@@ -79,7 +79,8 @@ impl<S: Store> Broker<S> {
         match self.log.record_at(position) {
             Ok(Some(slice)) => {
                 let (record, _) = Record::parse(slice.as_ref()).map_err(|_| not_found())?;
-                let (caller, actions) = (self.conn_identity(call.conn), (Actions::GET, Actions::GET));
+                let caller = self.conn_identity(call.conn);
+                let actions = (Actions::GET, Actions::GET);
                 self.tables.access.permit_message(&caller, request::VIEW_MESSAGE_BY_ID, record.topic, actions)?;
                 self.check_group_topic(call, record.topic)?;
                 if !self.is_readable(&record) && !self.may_be_slave(&caller.0) {
@@ -127,7 +128,8 @@ impl<S: Store> Broker<S> {
 
     fn queue_stats(&mut self, times: &mut StoreTimes, name: &str) -> HandlerResult<S::LogSlice> {
         let topic = self.existing_topic(name)?;
-        let (key, queues) = (topic.key, topic.config.read_queues.max(topic.config.write_queues) as u32);
+        let key = topic.key;
+        let queues = topic.config.read_queues.max(topic.config.write_queues) as u32;
         let mut stats = Vec::with_capacity(queues as usize);
         for id in 0..queues {
             let OffsetRange { min, max } = self.known_bounds(key, id);

@@ -94,7 +94,8 @@ impl<S: Store> Broker<S> {
 
     /// Sets the broker's own value of an item to the one in `row`.
     pub(super) fn apply_row(&mut self, row: &Row) {
-        let (name, current) = (&*row.name, self.local().value(row.kind, &row.name));
+        let name = &*row.name;
+        let current = self.local().value(row.kind, &row.name);
         let mut value = row.value(&self.config.name).cloned();
         if self.local().locked_out_at(row.kind, name).is_some() {
             value = Users::restrict(value.as_ref(), current.as_ref());

@@ -35,7 +35,8 @@ impl Step<'_> {
     /// not, because the broker may have changed the item again since.
     pub fn must_apply(&self, holder: &Holder, local: &dyn Fn() -> Option<Text>) -> bool {
         let Self { broker, is_slave, old, new } = *self;
-        let (value, before) = (new.value(broker), old.and_then(|old| old.value(broker)));
+        let value = new.value(broker);
+        let before = old.and_then(|old| old.value(broker));
         // A row that merely lacks a value says nothing about an item that the broker has yet to report.
         let is_definite = value.is_some() || new.deleted_at > old.map_or(0, |old| old.deleted_at);
         if is_definite && new.written_at != old.map_or(0, |old| old.written_at) {

@@ -107,7 +107,8 @@ impl<S: Store> Broker<S> {
 
 impl<S: Store> CatalogContext<'_, S> {
     fn collect_changed_keys(&mut self) {
-        let (topics, groups) = (self.tables.topics.version().counter, self.tables.groups.version().counter);
+        let topics = self.tables.topics.version().counter;
+        let groups = self.tables.groups.version().counter;
         let [users, settings] = [Table::Users, Table::Settings].map(|table| self.writer.version(table) as i64);
         let counters = [topics, groups, users, settings];
         let before = self.catalog.compared.replace(counters);
@@ -136,7 +137,9 @@ impl<S: Store> CatalogContext<'_, S> {
     fn compare_changed_keys(&mut self) -> bool {
         let mut keys = core::mem::take(&mut self.catalog.differing);
         keys.extend(core::mem::take(&mut self.catalog.unchecked));
-        let (mut items, mut bytes, mut adopted) = (Vec::new(), 0, 0);
+        let mut items = Vec::new();
+        let mut bytes = 0;
+        let mut adopted = 0;
         keys.retain(|(kind, name)| {
             if bytes >= PAGE_BYTES {
                 return true;
@@ -144,7 +147,8 @@ impl<S: Store> CatalogContext<'_, S> {
             if !self.local().needs_report(*kind, name) {
                 return false;
             }
-            let (row, value) = (self.tables.catalog.get(*kind, name), self.local().value(*kind, name));
+            let row = self.tables.catalog.get(*kind, name);
+            let value = self.local().value(*kind, name);
             let locked_out_at = self.local().locked_out_at(*kind, name);
             adopted = adopted.max(row.and_then(|row| row.entry(&self.config.name)).map_or(0, |entry| entry.report));
             bytes += 64 + name.len() + value.as_ref().map_or(0, |value| value.0.len());

@@ -140,7 +140,8 @@ impl<S: Store> Broker<S> {
     }
 
     fn change_cluster(&mut self, call: Call, frame: &[u8]) -> Result<(), Refusal> {
-        let (mut bytes, mut frames) = (Vec::from(frame), Frames::new());
+        let mut bytes = Vec::from(frame);
+        let mut frames = Frames::new();
         frames.split(&mut bytes, frame.len()).map_err(|error| bad_body("catalog change", &error))?;
         let request = Request::decode(&frames.get(0, &bytes).ok_or_else(invalid_value)?)?;
         self.permit(call, &request)?;
@@ -173,7 +174,9 @@ impl<S: Store> Broker<S> {
     /// Applies a request to the user's definition and to each override.
     fn change_cluster_user(&mut self, request: &Auth<'_>) -> Result<(), Refusal> {
         let name = Users::changed_by(request).filter(|_| self.config.shares_users()).ok_or_else(invalid_value)?;
-        let (access, now, own) = (Arc::clone(&self.tables.access), self.now.wall, self.local().value(Kind::User, name));
+        let access = Arc::clone(&self.tables.access);
+        let now = self.now.wall;
+        let own = self.local().value(Kind::User, name);
         if let Err(refusal) = self.check_owner() {
             let after = access.change_value(own.as_ref(), request, now)?;
             if !self.tables.catalog.exists() || Users::restrict(own.as_ref(), after.as_ref()) != after {
@@ -269,12 +272,15 @@ impl<S: Store> Broker<S> {
     fn unify(&mut self, kind: &str, name: &str, broker: &str) -> Result<(), Refusal> {
         self.check_owner()?;
         let kind = Kind::parse(kind).filter(|kind| matches!(kind, Kind::User | Kind::Group | Kind::Setting));
-        let (kind, catalog) = (kind.ok_or_else(invalid_value)?, &self.tables.catalog);
+        let kind = kind.ok_or_else(invalid_value)?;
+        let catalog = &self.tables.catalog;
         let row = catalog.get(kind, name).filter(|_| catalog.brokers().any(|known| known == broker));
         // Deleting a group deletes messages, so only `skylark group delete` spreads that.
         let has_deleted = |row: &Row| kind == Kind::User && row.deletions().any(|entry| entry.broker == broker);
         let row = row.filter(|row| row.value(broker).is_some() || has_deleted(row)).ok_or_else(|| {
-            let (broker, kind, name) = (broker.escape_debug(), kind.name(), name.escape_debug());
+            let broker = broker.escape_debug();
+            let kind = kind.name();
+            let name = name.escape_debug();
             illegal(format!("the catalog has no {kind} {name} on {broker}; see `skylark catalog show`"))
         })?;
         let mut draft = catalog.draft(kind, name);
@@ -297,15 +303,17 @@ impl<S: Store> Broker<S> {
 
     fn join_catalog(&mut self, id: &str) {
         if self.tables.catalog.head().id != id && !id.is_empty() {
-            (self.tables.catalog, self.tables.holder, self.catalog.role) =
-                (Catalog::default(), Holder::default(), None);
+            self.tables.catalog = Catalog::default();
+            self.tables.holder = Holder::default();
+            self.catalog.role = None;
             self.catalog_context().merge_catalog_head(&Head { id: id.into(), ..Head::default() });
             self.create_system_topics(self.now);
         }
     }
 
     fn permit(&self, call: Call, request: &Request<'_>) -> Result<(), Refusal> {
-        let (access, (principal, ip)) = (&self.tables.access, self.conn_identity(call.conn));
+        let access = &self.tables.access;
+        let (principal, ip) = self.conn_identity(call.conn);
         if access.is_authentication_enabled() { access.permit(&principal, ip, request) } else { Ok(()) }
     }
 

@@ -87,7 +87,8 @@ impl<S: Store> CatalogContext<'_, S> {
 
     /// Takes a cloned or swapped store out of service until the next start. Returns whether it is out of service.
     pub(super) fn refuse_wrong_store(&mut self, response: &SyncResponse) -> bool {
-        let (name, holder) = (&self.config.name, &self.tables.holder);
+        let name = &self.config.name;
+        let holder = &self.tables.holder;
         let is_established = holder.name == *name && self.links.namesrvs.iter().any(|link| link.has_registered);
         let has_master = self.is_slave && (!self.is_raft_node || response.masters.iter().any(|(it, _)| it == name));
         if !is_established && !self.catalog.is_store_refused {
@@ -133,7 +134,9 @@ impl<S: Store> CatalogContext<'_, S> {
                 format!("physical offsets {}-{} of another store", mark.start, mark.end)
             };
             let loss = Loss { ranges, is_minimum: Some(true), ..Loss::new(LossCause::Store, "", "") };
-            (state.has_lost, state.loss, state.mark) = (true, Some(loss), None);
+            state.has_lost = true;
+            state.loss = Some(loss);
+            state.mark = None;
             *self.restart = Some(Restart::after_loss(self.statistics.started, LogPos(end)));
             self.losses.table.rolled_back_at = Some(self.statistics.started.wall.0);
             // The entries with which a Raft group starts are no messages.
@@ -149,13 +152,15 @@ impl<S: Store> CatalogContext<'_, S> {
     }
 
     fn set_store_id(&mut self, id: String, start: u64) {
-        (self.tables.holder.store_id, self.tables.holder.store_start) = (Some(id), Some(start));
+        self.tables.holder.store_id = Some(id);
+        self.tables.holder.store_start = Some(start);
         self.mark_catalog_changed(None);
         self.catalog.store.id_save = self.writer.version(Table::Catalog);
     }
 
     fn advance_store_mark(&mut self) {
-        let (now, count) = (self.now.mono, self.stored_count());
+        let now = self.now.mono;
+        let count = self.stored_count();
         let state = &mut self.catalog.store;
         let Some(mark) = &mut state.mark else { return };
         // Only messages advance the mark. In a Raft group, recording it would otherwise advance it again.
@@ -166,13 +171,16 @@ impl<S: Store> CatalogContext<'_, S> {
         if mark.end < end && now < state.mark_at {
             state.deadline = Some(state.mark_at);
         } else if mark.end < end {
-            (mark.end, state.mark_at, state.is_recorded) = (end, now.plus_ms(MARK_MS), false);
+            mark.end = end;
+            state.mark_at = now.plus_ms(MARK_MS);
+            state.is_recorded = false;
             self.catalog.links.iter_mut().for_each(|link| link.is_due = true);
         }
         if !state.is_recorded && now < state.record_at {
             state.deadline = state.deadline.or(Some(state.record_at));
         } else if !state.is_recorded {
-            (state.recorded, state.is_recorded) = (Some(Text::from_bytes(&mark.encode())), true);
+            state.recorded = Some(Text::from_bytes(&mark.encode()));
+            state.is_recorded = true;
             state.record_at =
                 now.plus_ms(state.record_ms.max(self.tables.catalog.bytes() as u64 / RECORD_BYTES_PER_MS));
             state.record_ms = (2 * state.record_ms).clamp(MARK_MS, MAX_RECORD_MS);

@@ -35,13 +35,19 @@ impl<S: Store> Broker<S> {
         let role = Some((self.raft_term(), self.is_slave()));
         if core::mem::replace(&mut self.catalog.role, role) != role {
             let state = &mut self.catalog;
-            (state.compared, state.report, state.report_save) = (None, Report::default(), None);
+            state.compared = None;
+            state.report = Report::default();
+            state.report_save = None;
             state.has_reported = false;
             state.deferred.clear();
             state.unchecked.clear();
             state.differing.clear();
             state.links.resize_with(self.links.namesrvs.len(), SyncLink::default);
-            state.links.iter_mut().for_each(|link| (link.remote, link.repaired, link.is_due) = (None, 0, true));
+            state.links.iter_mut().for_each(|link| {
+                link.remote = None;
+                link.repaired = 0;
+                link.is_due = true;
+            });
             self.catalog_context().reset_store_state();
         }
         (0..self.catalog.links.len()).for_each(|at| self.catalog_context().track_connection(at));
@@ -60,7 +66,8 @@ impl<S: Store> Broker<S> {
         // A new broker registers first, which proves that its name is not taken.
         let can_start = link.is_due && link.pending.is_none() && (link.is_registered || self.tables.catalog.exists());
         let Some(conn) = link.conn.filter(|_| can_start) else { return };
-        let (with_users, is_follower) = (self.config.shares_users(), self.is_raft_follower());
+        let with_users = self.config.shares_users();
+        let is_follower = self.is_raft_follower();
         let mut request = SyncRequest {
             cluster: self.config.cluster.clone(),
             broker: self.config.name.clone(),
@@ -188,7 +195,8 @@ impl<S: Store> Broker<S> {
 
 impl<S: Store> CatalogContext<'_, S> {
     fn track_connection(&mut self, at: usize) {
-        let (namesrv, link) = (&mut self.links.namesrvs[at], &mut self.catalog.links[at]);
+        let namesrv = &mut self.links.namesrvs[at];
+        let link = &mut self.catalog.links[at];
         if let Some(conn) = link.conn.filter(|conn| namesrv.conn() == Some(*conn))
             && link.pending.is_some_and(|(_, deadline)| deadline <= self.now.mono)
         {
@@ -199,7 +207,8 @@ impl<S: Store> CatalogContext<'_, S> {
             *link = SyncLink { conn: namesrv.conn(), is_due: true, ..SyncLink::default() };
         }
         if namesrv.registered_version.is_some() && !link.is_registered {
-            (link.is_registered, link.is_due) = (true, true);
+            link.is_registered = true;
+            link.is_due = true;
         }
     }
 
@@ -207,7 +216,8 @@ impl<S: Store> CatalogContext<'_, S> {
         let link = &mut self.catalog.links[at];
         let error = error.map(|error| format!("NameServer {} {error}", self.links.namesrvs[at].name));
         if let Some(reason) = error.clone() {
-            (link.remote, link.is_settled) = (None, true);
+            link.remote = None;
+            link.is_settled = true;
             if error != link.error && (self.tables.catalog.exists() || self.config.creates_catalog) {
                 self.out.push_back(Output::Event(ServerEvent::CatalogFailed { reason }));
             }
@@ -217,7 +227,9 @@ impl<S: Store> CatalogContext<'_, S> {
 
     /// Checks that this broker may take a NameServer's catalog, whose definitions replace the broker's own.
     fn check_membership(&self, response: &SyncResponse) -> Result<(), String> {
-        let (own, id, name) = (&self.tables.catalog.head().id, &response.stamp.head.id, &self.config.name);
+        let own = &self.tables.catalog.head().id;
+        let id = &response.stamp.head.id;
+        let name = &self.config.name;
         let is_unused = || self.tables.access.users().len() <= 1 && self.local().names(Kind::Topic).is_empty();
         if own == id || self.is_slave && response.is_member && !self.tables.catalog.exists() {
             Ok(())
@@ -234,7 +246,8 @@ impl<S: Store> CatalogContext<'_, S> {
     }
 
     fn plan_next_exchange(&mut self, at: usize, response: &SyncResponse) {
-        let (now, is_follower) = (self.now.mono, self.is_raft_follower);
+        let now = self.now.mono;
+        let is_follower = self.is_raft_follower;
         let difference = self.tables.catalog.stamp(self.config.shares_users()).digest ^ response.stamp.digest;
         let link = &mut self.catalog.links[at];
         link.is_due |= link.remote.replace(response.stamp.clone()).is_none();
@@ -245,11 +258,21 @@ impl<S: Store> CatalogContext<'_, S> {
         }
         // Further changes reach both copies and leave the difference as it is. Only missing rows make it persist.
         match link.difference.filter(|(known, _)| *known == difference) {
-            _ if difference == 0 => (link.difference, link.repaired, link.is_settled) = (None, 0, true),
+            _ if difference == 0 => {
+                link.difference = None;
+                link.repaired = 0;
+                link.is_settled = true;
+            }
             _ if difference == link.repaired => link.is_settled = true,
-            None => (link.difference, link.is_due) = (Some((difference, now)), true),
+            None => {
+                link.difference = Some((difference, now));
+                link.is_due = true;
+            }
             Some(_) if !is_follower => {
-                (link.pull, link.push, link.repaired, link.is_due) = (Some(0), Some(0), difference, true);
+                link.pull = Some(0);
+                link.push = Some(0);
+                link.repaired = difference;
+                link.is_due = true;
             }
             // An earlier release ignores the rows in the log, so a node that has run one needs a snapshot.
             Some((_, since)) if now.ms_since(since) >= WATCH_MS => {

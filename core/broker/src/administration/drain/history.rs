@@ -52,7 +52,8 @@ impl<S: Store> Broker<S> {
 
     /// Stores a copy that names its incoming queue and its offset there.
     pub(super) fn import_history(&mut self, source: &str, record: &Record<'_>) -> Result<(), PutError> {
-        let (key, id) = (self.existing_topic(record.topic)?.key, record.queue_id as u32);
+        let key = self.existing_topic(record.topic)?.key;
+        let id = record.queue_id as u32;
         let next = self.log.queues().next_offset(key, id);
         if !self.incoming_queues(record.topic, source).contains(&id) || record.queue_offset as u64 > next {
             return Err(conflict(&format!("queue {id} of [{}] does not expect this history", record.topic)).into());

@@ -50,7 +50,8 @@ impl<S: Store> Broker<S> {
     }
 
     fn count_topic(&self, topic: &Topic, other_readers: Vec<&str>, all: &mut Vec<Obligation>) {
-        let (name, offsets) = (&*topic.config.name, &self.tables.offsets);
+        let name = &*topic.config.name;
+        let offsets = &self.tables.offsets;
         let mut add = |kind, group: &str, count| {
             let is_ordered = self.clients.locks.has_any(self.now.mono, group);
             all.push(Obligation { is_ordered, ..Obligation::new(kind, name, group, Some(count)) });

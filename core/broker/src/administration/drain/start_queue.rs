@@ -33,7 +33,8 @@ impl<S: Store> Broker<S> {
             let remark = "cannot start the queue: name an existing queue, and an offset above 0 and below 2^57";
             return Err(Refusal::new(Code::INVALID_PARAMETER, remark).into());
         }
-        let (key, id) = (existing.key, queue_id as u32);
+        let key = existing.key;
+        let id = queue_id as u32;
         if self.log.queues().next_offset(key, id) == 0 {
             let marker = NewRecord {
                 queue_id,

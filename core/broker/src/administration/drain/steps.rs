@@ -58,7 +58,8 @@ impl<S: Store> Broker<S> {
     pub(crate) fn run_drain_step(&mut self, now: Now, call: Call, body: &[u8]) -> HandlerResult<S::LogSlice> {
         let step = DrainStep::decode(body).map_err(|reason| bad_body("drain", &reason))?;
         self.check_drain_step(&step)?;
-        let (topic, time) = (&*step.topic, &now.wall.0.to_string());
+        let topic = &*step.topic;
+        let time = &now.wall.0.to_string();
         match step.action {
             DrainAction::SetOffsets => {
                 self.set_moved_offsets(&step)?;

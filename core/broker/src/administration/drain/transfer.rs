@@ -45,7 +45,8 @@ impl<S: Store> Broker<S> {
         self.check_group_topic(call, name)?;
         let cursor = ReadCursor::decode(body).map_err(|reason| bad_body("drain", &reason))?;
         let Some(topic) = self.tables.topics.get(name).cloned() else { return Ok(Some(Reply::Done)) };
-        let (mut slices, queues) = (Vec::new(), self.log.queues());
+        let mut slices = Vec::new();
+        let queues = self.log.queues();
         let has_invisible = self.queue_ends(&topic).any(|(id, end)| queues.bounds(topic.key, id).max < end);
         match self.merge_queues(&topic, &cursor, &mut slices) {
             _ if !slices.is_empty() => Ok(Some(Reply::Messages(slices))),
@@ -73,7 +74,8 @@ impl<S: Store> Broker<S> {
         cursor: &ReadCursor,
         out: &mut Vec<S::LogSlice>,
     ) -> Result<(), CacheMiss> {
-        let (key, mut count) = (topic.key, self.log.queues().queue_count(topic.key));
+        let key = topic.key;
+        let mut count = self.log.queues().queue_count(topic.key);
         if cursor.is_unread_only {
             self.skip_unmovable(topic, 0, self.log.queues().bounds(key, 0).min, LossCause::Age);
             count = self.queue_ends(topic).count() as u32;
@@ -87,7 +89,8 @@ impl<S: Store> Broker<S> {
             }
             Ok::<_, CacheMiss>(None)
         };
-        let (mut heads, mut bytes) = (OrdMap::new(), 0);
+        let mut heads = OrdMap::new();
+        let mut bytes = 0;
         for id in 0..count {
             let from = cursor.offsets.get(id as usize).copied().unwrap_or(0);
             heads.extend(head(self, id, if cursor.is_unread_only { self.first_unread(topic, id) } else { from })?);
@@ -116,7 +119,8 @@ impl<S: Store> Broker<S> {
 
     /// Reports the unread messages of a queue below `end` as lost, and stops waiting for them.
     fn skip_unmovable(&mut self, topic: &Topic, id: u32, end: u64, cause: LossCause) {
-        let (name, messages) = (&topic.config.name, end.saturating_sub(self.first_unread(topic, id)) as i64);
+        let name = &topic.config.name;
+        let messages = end.saturating_sub(self.first_unread(topic, id)) as i64;
         if messages > 0 {
             self.report_loss(Loss { messages, ..Loss::new(cause, "", name) });
             self.tables.offsets.commit(DRAIN_GROUP, name, id, end as i64);
@@ -207,7 +211,8 @@ impl<S: Store> Broker<S> {
         let added =
             [(p::MULTI_DISPATCH, &*queue), (p::MULTI_QUEUE_OFFSET, &offset.to_string()), (p::MOVED_FROM, source)];
         let dropped = [p::CRC32, p::LANE_ENTRY, p::MULTI_DISPATCH, p::MULTI_QUEUE_OFFSET, p::MOVED_FROM];
-        let (text, extra) = (p::without(record.properties, &dropped), p::encode(added));
+        let text = p::without(record.properties, &dropped);
+        let extra = p::encode(added);
         let copy = NewRecord::from_record(record, &text);
         self.append_import(&NewRecord { queue_id: MOVED_QUEUE as i32, extra: &extra, ..copy })
     }
@@ -227,7 +232,8 @@ impl<S: Store> Broker<S> {
     /// Responds once the whole log is flushed and replicated. Unlike a send, this waits for a flush in every flush mode,
     /// because the moved messages were acknowledged long ago.
     pub(super) fn reply_when_log_is_durable(&mut self, now: Now, call: Call) {
-        let (end, mut watermarks) = (self.log.end(), WatermarkSet::WRITTEN.with(Watermark::Flushed));
+        let end = self.log.end();
+        let mut watermarks = WatermarkSet::WRITTEN.with(Watermark::Flushed);
         if self.is_raft_node() {
             watermarks = WatermarkSet::WRITTEN.with(Watermark::Committed);
         } else if self.sync_replicas_available(end) == Some(true) {

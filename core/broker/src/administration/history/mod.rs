@@ -42,7 +42,8 @@ impl<S: Store> Broker<S> {
     }
 
     fn take_sample(&mut self, at: Unix) {
-        let (mut topics, mut added) = (TopList::default(), 0);
+        let mut topics = TopList::default();
+        let mut added = 0;
         for (key, count) in self.history.take_added() {
             let name = self.log.queues().topic_name(key);
             self.tables.offsets.touch_topic(name);
@@ -77,7 +78,8 @@ impl<S: Store> Broker<S> {
             }
         }
         let touched = self.tables.offsets.take_touched();
-        let (offsets, mut progress) = (&self.tables.offsets, core::mem::take(&mut self.history.progress));
+        let offsets = &self.tables.offsets;
+        let mut progress = core::mem::take(&mut self.history.progress);
         if touched.is_none() {
             progress.retain(&|group, topic| {
                 offsets.queue_offsets(group, topic).is_some() || offsets.light.backlog(group, topic).is_some()
@@ -96,7 +98,8 @@ impl<S: Store> Broker<S> {
             // The lag is the one that `consume_stats` reports. A queue without a committed offset counts in full.
             let entry = self.tables.topics.get(topic);
             let (key, read_queues) = entry.map_or((TopicKey(0), 0), |topic| (topic.key, topic.config.read_queues));
-            let (queues, read_queues) = (self.log.queues(), read_queues as u32);
+            let queues = self.log.queues();
+            let read_queues = read_queues as u32;
             // Messages past the topic's `reserve.time` are not lag.
             let expired = |id| self.expired_end(key, id);
             let unexpired = |id| queues.bounds(key, id).max.saturating_sub(expired(id));
@@ -135,7 +138,8 @@ impl<S: Store> Broker<S> {
                 }
             }
         }
-        (self.history.progress, self.history.partly_subscribed) = (progress, partly_subscribed);
+        self.history.progress = progress;
+        self.history.partly_subscribed = partly_subscribed;
     }
 
     /// Returns the log's next event for the operator, and adds it to the history if it is about the disk's free space.

@@ -59,7 +59,10 @@ impl MinSearch {
                     self.low = low;
                     self.step = self.step.saturating_mul(2) | 1;
                 }
-                Some((_, stored)) => (end, self.high) = (probe, Some((probe, stored))),
+                Some((_, stored)) => {
+                    end = probe;
+                    self.high = Some((probe, stored));
+                }
                 None => end = probe,
             }
         }
@@ -105,7 +108,9 @@ mod tests {
 
     #[test]
     fn a_cache_of_one_record_needs_logarithmically_many_loads() {
-        let (cached, mut search, mut loads) = (Cell::new(None), MinSearch::default(), 0);
+        let cached = Cell::new(None);
+        let mut search = MinSearch::default();
+        let mut loads = 0;
         let stored_at = |at: u64| match cached.replace(Some(at)) {
             Some(loaded) if loaded == at => Ok(Some(Unix(at as i64))),
             _ => Err(CacheMiss::Log { at: LogPos(at), len: 1 }),
@@ -119,7 +124,8 @@ mod tests {
 
     #[test]
     fn a_small_move_of_the_cutoff_reads_only_nearby_records() {
-        let (probes, mut search) = (RefCell::new(alloc::vec::Vec::new()), MinSearch::default());
+        let probes = RefCell::new(alloc::vec::Vec::new());
+        let mut search = MinSearch::default();
         let stored_at = |at: u64| {
             probes.borrow_mut().push(at);
             Ok(Some(Unix(at as i64)))

@@ -53,7 +53,9 @@ impl<S: Store> Broker<S> {
         if range.is_empty() || self.is_slave() {
             return;
         }
-        let (offsets, topic, end) = (&self.tables.offsets, self.log.queues().topic_name(key), range.end as i64);
+        let offsets = &self.tables.offsets;
+        let topic = self.log.queues().topic_name(key);
+        let end = range.end as i64;
         let start = range.start.max(self.tables.deleted.first_offset(topic, id)) as i64;
         let groups = offsets.groups_of_topic(topic).filter(|group| !is_system_group(group));
         let commits = groups.filter_map(|group| Some((group, offsets.get(group, topic, id)?)));
@@ -71,7 +73,8 @@ impl<S: Store> Broker<S> {
 
     /// Returns the group that owns a retry topic without offsets. A group can have retries before its first commit.
     pub(crate) fn retry_group_without_offset<'a>(&self, topic: &'a str) -> Option<&'a str> {
-        let (group, offsets) = (topic.strip_prefix(RETRY)?, &self.tables.offsets);
+        let group = topic.strip_prefix(RETRY)?;
+        let offsets = &self.tables.offsets;
         let exists = self.tables.groups.get(group).is_some() || !offsets.topics(group).is_empty();
         (exists && !is_system_group(group) && offsets.groups_of_topic(topic).next().is_none()).then_some(group)
     }
@@ -89,7 +92,8 @@ impl<S: Store> Broker<S> {
     /// Records that this slave deletes a deferred message or, without `due`, a topic's history. Only its master has them
     /// from now on.
     pub(crate) fn expect_loss_at_promotion(&mut self, topic: &str, at: LogPos, due: Option<i64>) {
-        let (is_history, due) = (due.is_none().then_some(true), due.unwrap_or(0));
+        let is_history = due.is_none().then_some(true);
+        let due = due.unwrap_or(0);
         let expected = &mut self.losses.table.expected;
         let topic = if expected.len() < list::MAX_LOSSES { topic } else { "" };
         if let Some(loss) = expected.iter_mut().find(|loss| loss.topic == topic && loss.is_history == is_history) {

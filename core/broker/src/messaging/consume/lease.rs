@@ -38,7 +38,8 @@ impl<S: Store> Broker<S> {
     /// Extends the expired invisible time of a message if its worker may still hold it, and returns whether it did.
     pub(super) fn extend_lease(&mut self, now: Now, queue: &GroupQueue, offset: i64) -> bool {
         let Some(message) = self.tables.offsets.in_flight_message_mut(queue, offset) else { return false };
-        let (popped_at, mut probed) = (message.popped_at, None);
+        let popped_at = message.popped_at;
+        let mut probed = None;
         let until = match &mut message.failure {
             None => {
                 let Some(terms) = Terms::from_mark(message.redeliveries) else { return false };
@@ -52,7 +53,8 @@ impl<S: Store> Broker<S> {
                 let Some(lease) = failure.terms.lease.filter(|lease| now.mono < lease.ends_at) else { return false };
                 if !self.clients.addrs.contains_key(&lease.conn) {
                     let failure = Arc::make_mut(failure);
-                    (failure.cause, failure.terms.lease) = (Cause::Disconnected, None);
+                    failure.cause = Cause::Disconnected;
+                    failure.terms.lease = None;
                 } else if lease.probe_at <= now.mono {
                     Arc::make_mut(failure).terms.lease = Some(Lease { probe_at: now.mono.plus_ms(PROBE_MS), ..lease });
                     probed = Some(lease.conn);
@@ -76,7 +78,8 @@ impl<S: Store> Broker<S> {
                 let is_own = |failure: &&mut Arc<Failure>| failure.terms.lease.is_some_and(|lease| lease.conn == conn);
                 if let Some(failure) = message.failure.as_mut().filter(is_own) {
                     Arc::make_mut(failure).terms.lease = None;
-                    (message.is_suspended, message.expires_at) = (true, now.mono.plus_ms(STEP_MS));
+                    message.is_suspended = true;
+                    message.expires_at = now.mono.plus_ms(STEP_MS);
                 }
             }
         }

@@ -30,7 +30,8 @@ impl<S: Store> Broker<S> {
 
     /// Validates the name and queue id of a light queue. Returns the parent topic if the queue is a lite topic.
     pub(crate) fn resolve_light(&self, queue: QueueRef<'_>) -> Result<Option<&Topic>, Refusal> {
-        let (name, lite) = (queue.topic, LiteTopic::from_queue(queue.topic));
+        let name = queue.topic;
+        let lite = LiteTopic::from_queue(queue.topic);
         let remark = if name.len() > MAX_NAME {
             format!("the light queue name is longer than {MAX_NAME} bytes")
         } else if lite.is_none() && name.strip_prefix(PREFIX).is_some_and(|rest| rest.starts_with('$')) {
@@ -150,7 +151,8 @@ impl<S: Store> Broker<S> {
         let end = change.and_then(|(index, (_, text))| Some((index + 1, properties::light_offset(text, name)?)));
         let (count, next) = end.unwrap_or((batch.slices.len(), batch.next));
         batch.slices.truncate(if is_gap { 0 } else { count });
-        (batch.next, batch.is_gap) = (next, is_gap);
+        batch.next = next;
+        batch.is_gap = is_gap;
     }
 
     /// Returns the store time before which a lite topic's messages are not served.

@@ -127,7 +127,9 @@ impl<S: Store> Broker<S> {
     ) -> HandlerResult<S::LogSlice> {
         let source = self.resolve_source(queue)?;
         if let Err(missing) = self.follow_commit(group, &source) {
-            let (group, topic, queue_id) = (String::from(group), String::from(queue.topic), queue.queue_id);
+            let group = String::from(group);
+            let topic = String::from(queue.topic);
+            let queue_id = queue.queue_id;
             self.park_load(missing, call, move |broker, _, _| {
                 broker.query_offset(call, &group, QueueRef { topic: &topic, queue_id }, zero_if_none)
             });
@@ -186,7 +188,8 @@ impl<S: Store> Broker<S> {
         at: Option<Unix>,
     ) -> HandlerResult<S::LogSlice> {
         let queues = self.resolve_queue(last)?.1 + 1;
-        let (group, topic) = (group.into(), last.topic.into());
+        let group = group.into();
+        let topic = last.topic.into();
         self.run_group_start(GroupStart { call, group, topic, at, queues, probes: Probes::new() })
     }
 
@@ -194,7 +197,8 @@ impl<S: Store> Broker<S> {
         if self.is_slave() || self.is_raft_follower() {
             return Err(not_master());
         }
-        let (group, topic) = (&*start.group, &*start.topic);
+        let group = &*start.group;
+        let topic = &*start.topic;
         self.tables.groups.get_or_create(&self.config, self.now.wall, group)?;
         let key = self.existing_topic(topic)?.key;
         // Queue 0 comes last, because clients take its offset for the group's progress.
@@ -216,7 +220,8 @@ impl<S: Store> Broker<S> {
                 }
                 self.save_position(group, topic);
             }
-            (start.queues, start.probes) = (id, Probes::new());
+            start.queues = id;
+            start.probes = Probes::new();
         }
         self.reply_when_position_is_durable(start.call, Reply::Done, (group, topic), IfUnsaved::Reply)
     }

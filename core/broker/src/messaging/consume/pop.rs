@@ -141,7 +141,8 @@ impl<S: Store> Broker<S> {
         let is_by_level = order.is_by_priority() && pop.is_worker();
         let parts =
             if retries_first || is_by_level { [retry_queues, topic_queues] } else { [topic_queues, retry_queues] };
-        let (mut group_queues, mut steps) = (Vec::new(), Vec::new());
+        let mut group_queues = Vec::new();
+        let mut steps = Vec::new();
         for (part, (key, ids)) in parts.into_iter().flatten().enumerate() {
             group_queues.push((pop.group.clone(), self.log.queues().topic_name(key).into(), 0));
             let count = ids.len() as u32;
@@ -173,7 +174,9 @@ impl<S: Store> Broker<S> {
         group_queue: &GroupQueue,
         batch: &mut PopBatch<S::LogSlice>,
     ) -> Result<Option<Range<i64>>, Refusal> {
-        let (group, topic, id) = (&*group_queue.0, &*group_queue.1, group_queue.2);
+        let group = &*group_queue.0;
+        let topic = &*group_queue.1;
+        let id = group_queue.2;
         let is_pop = matches!(pop.kind, PopKind::Pop(_));
         let committed = self.tables.offsets.get(group, topic, id);
         let OffsetRange { min, max } = match self.bounds_for_read(key, id, committed.unwrap_or(0)) {
@@ -183,7 +186,8 @@ impl<S: Store> Broker<S> {
                 return Ok(None);
             }
         };
-        let (min, max) = (min as i64, max as i64);
+        let min = min as i64;
+        let max = max as i64;
         if is_pop {
             self.tables.offsets.take_reset(group, topic, id);
         }
@@ -349,13 +353,16 @@ impl<S: Store> Broker<S> {
         batch.delivered.slices.append(&mut scanned.slices);
         if let PopKind::Pop(ms) = pop.kind {
             let (terms, ms) = lease::grant(now, pop.call.conn, pop.lease_ms, ms);
-            let (until, offsets) = (now.mono.plus_ms(ms), messages.iter().map(|it| it.offset).collect::<Vec<_>>());
-            let (next, order) = (scanned.next as i64, pop.order.as_deref());
+            let until = now.mono.plus_ms(ms);
+            let offsets = messages.iter().map(|it| it.offset).collect::<Vec<_>>();
+            let next = scanned.next as i64;
+            let order = pop.order.as_deref();
             let times = self.tables.offsets.record_pop(group_queue, next, &offsets, (now.wall, until), order);
             if !messages.is_empty() {
                 self.record_attempts(pop, terms, group_queue, &mut messages, &times);
                 self.deferred.wake_at(until);
-                let (count, bytes) = (messages.len() as u64, bytes as u64);
+                let count = messages.len() as u64;
+                let bytes = bytes as u64;
                 self.statistics.record_get(key, &pop.group, count, bytes);
                 self.statistics.outcomes.record(&pop.group, Some(pop.topic), count, None);
                 let quota_key = QuotaKey::Consumer(pop.call.conn);
@@ -381,7 +388,8 @@ impl<S: Store> Broker<S> {
             return self.select_for_receiver(now, receiver, pop.order.as_deref(), group_queue, is_retry_topic, scanned);
         }
         let describe = |slice: &S::LogSlice| {
-            let (queue_id, offset) = (group_queue.2 as i32, record::queue_offset(slice.as_ref()));
+            let queue_id = group_queue.2 as i32;
+            let offset = record::queue_offset(slice.as_ref());
             DeliveredMessage { attempt: 1, queue_id, offset, is_retry_topic, lite: None }
         };
         scanned.slices.iter().map(describe).collect()
@@ -434,7 +442,8 @@ impl<S: Store> Broker<S> {
         let has_messages = !batch.delivered.slices.is_empty() || is_notification && batch.remaining > 0;
         let code = match batch.missing {
             Some(missing) if !has_messages => {
-                let (call, pop_group) = (pop.call, Some(pop.group.clone()));
+                let call = pop.call;
+                let pop_group = Some(pop.group.clone());
                 let resume = Box::new(move |broker: &mut Self, now, _: &[u8]| broker.run_pop(now, pop));
                 self.start_load(missing, Some(LoadWaiter { call, pop_group, resume }));
                 return Ok(None);
@@ -465,7 +474,8 @@ impl<S: Store> Broker<S> {
             return Ok(Some(pop_reply(Code::SUCCESS, fields, Vec::new())));
         }
         self.statistics.record_read(&pop.group, has_messages, now.mono.ms_since(pop.started_at));
-        let (remaining, is_ordered) = (batch.remaining, pop.order.is_some());
+        let remaining = batch.remaining;
+        let is_ordered = pop.order.is_some();
         let is_retry_topic = self.log.queues().topic_name(pop.topic).starts_with(RETRY);
         let skipped = pop.lease_ms.map(|_| batch.skipped);
         let response = match pop.kind {

@@ -72,7 +72,8 @@ impl<S: Store> Broker<S> {
                 attempt,
                 lease_ms,
             } => {
-                let (is_skylark, lease_ms) = (lease_ms.is_some(), lease_ms.filter(|_| !order));
+                let is_skylark = lease_ms.is_some();
+                let lease_ms = lease_ms.filter(|_| !order);
                 let extra =
                     if lease_ms.is_some() { max.clamp(MAX_MESSAGES, MAX_LEASED_MESSAGES) - MAX_MESSAGES } else { 0 };
                 let invisible_ms = if lease_ms > Some(0) { 0 } else { invisible_ms };
@@ -148,7 +149,8 @@ impl<S: Store> Broker<S> {
             Request::ChangeInvisible { .. } => self.change_invisible(now, call, request),
             Request::PollingInfo { group, queue } => {
                 let topic = self.existing_topic(queue.topic)?.key;
-                let (key, id) = ((topic, group.into()), u32::try_from(queue.queue_id).ok());
+                let key = (topic, group.into());
+                let id = u32::try_from(queue.queue_id).ok();
                 let count = self.parked.pops.waiting(&key).filter(|(_, pop)| pop.queue == id).count();
                 Ok(Some(pop_reply(Code::SUCCESS, [("pollingNum", count.to_string())], Vec::new())))
             }
@@ -184,8 +186,8 @@ impl<S: Store> Broker<S> {
             invisible_ms = invisible_ms.min(self.config.timer_max_delay.saturating_mul(1000));
         }
         let (terms, invisible_ms) = lease::grant(now, call.conn, lease_ms, self.validate_invisible_time(invisible_ms)?);
-        let (receipt, failure) =
-            (self.parse_receipt(group, queue, lite, handle, offset)?, Cause::parse_report(failure));
+        let receipt = self.parse_receipt(group, queue, lite, handle, offset)?;
+        let failure = Cause::parse_report(failure);
         let change = VisibilityChange {
             invisible_ms,
             suspend: suspend == Some(true),
@@ -195,7 +197,8 @@ impl<S: Store> Broker<S> {
         let popped = self.change_delivery(now, &receipt, change).ok_or_else(|| receipt.stale())?;
         let mut is_start = false;
         if let ReceiptSource::Queue(queue) = &receipt.source {
-            let (is_shared, is_started) = (terms.is_shared && alone != Some(true), alone == Some(false));
+            let is_shared = terms.is_shared && alone != Some(true);
+            let is_started = alone == Some(false);
             let terms = Terms { is_shared, is_started, limit: max_retries, ..terms };
             let mark = self.tables.offsets.in_flight_message(queue, offset).map(|message| message.redeliveries);
             is_start = alone.is_some() && mark != Some(terms.mark());
@@ -220,7 +223,8 @@ impl<S: Store> Broker<S> {
         check_group_name(group)?;
         self.check_group_can_read(now, group, name, false)?;
         let topic = self.existing_topic(name)?;
-        let (key, queues) = (topic.key, topic.config.read_queues);
+        let key = topic.key;
+        let queues = topic.config.read_queues;
         let (code, reason) = if topic.config.perm & READ == 0 {
             (
                 Code::NO_PERMISSION,

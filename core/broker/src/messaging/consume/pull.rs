@@ -267,7 +267,8 @@ impl<S: Store> Broker<S> {
     /// subscription is outdated.
     fn pull_filter(&mut self, conn: ConnId, pull: &PullMessage<'_>) -> Result<Option<Filter>, Refusal> {
         if pull.sys_flag & pull_flag::SUBSCRIPTION != 0 || pull.group == READER_GROUP {
-            let (kind, expression) = (pull.expression_type.unwrap_or(""), pull.subscription.unwrap_or("*"));
+            let kind = pull.expression_type.unwrap_or("");
+            let expression = pull.subscription.unwrap_or("*");
             return self.clients.filters.for_expression(&self.config, kind, expression).map(Some);
         }
         let group = self.clients.groups.consumers(pull.group);
@@ -324,7 +325,8 @@ impl<S: Store> Broker<S> {
         let at_end = offset == max as i64 || is_ahead;
         // In a Raft group, only the leader hands out an offset reset, so that the consumer gets it once.
         let topic_name = pull.source.topic_name(self.log.queues());
-        let (queue_id, can_reset) = (pull.source.queue_id(), !self.is_raft_follower());
+        let queue_id = pull.source.queue_id();
+        let can_reset = !self.is_raft_follower();
         let reset = can_reset.then(|| self.tables.offsets.take_reset(&pull.group, topic_name, queue_id)).flatten();
         // A reader asks for a new route only after an error, so it would wait forever on a node that is cut off.
         if let Some(reason) = (at_end && pull.group == READER_GROUP).then(|| self.raft_unready_reason()).flatten() {
@@ -365,7 +367,8 @@ impl<S: Store> Broker<S> {
         } else if offset as u64 > max {
             (Code::PULL_OFFSET_MOVED, "OFFSET_OVERFLOW_BADLY", max, Vec::new())
         } else {
-            let (from, limits) = (offset as u64, ScanLimits { messages: pull.max, bytes: pull.max_bytes });
+            let from = offset as u64;
+            let limits = ScanLimits { messages: pull.max, bytes: pull.max_bytes };
             let mut batch = match &pull.source {
                 Source::Queue(topic, id) => self.scan_queue((*topic, *id), from, limits, &pull.filter),
                 Source::Light(name) => self.scan_light(name, from, limits, &pull.filter),
@@ -479,13 +482,15 @@ impl<S: Store> Broker<S> {
             self.clients.groups.record_unfiltered_pull(&pull.group, now.mono);
         }
         let bytes = slices.iter().map(|slice| slice.as_ref().len() as u64).sum();
-        let (client, quota) = (QuotaKey::Consumer(pull.call.conn), self.config.client_quota);
+        let client = QuotaKey::Consumer(pull.call.conn);
+        let quota = self.config.client_quota;
         self.clients.quotas.charge(now.mono, client, quota, slices.len() as u64, bytes);
         let queues = self.log.queues();
         if let Source::Queue(topic, queue_id) = pull.source {
             self.statistics.record_get(topic, &pull.group, slices.len() as u64, bytes);
             if pull.group != TOOLS_GROUP && pull.group != READER_GROUP {
-                let (max, name) = (self.config.max_offsets, queues.topic_name(topic));
+                let max = self.config.max_offsets;
+                let name = queues.topic_name(topic);
                 self.tables.offsets.record_pull(max, &pull.group, name, queue_id, next as i64);
                 if name.starts_with(RETRY) {
                     // A retry counts toward its own topic.

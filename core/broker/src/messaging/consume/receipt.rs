@@ -109,7 +109,8 @@ impl<S: Store> Broker<S> {
             ReceiptSource::Queue(queue) => queue,
             ReceiptSource::Lite(key) => return self.change_leased(key, offset, popped_at, change).then_some(popped_at),
         };
-        let (offsets, until) = (&mut self.tables.offsets, now.mono.plus_ms(change.invisible_ms));
+        let offsets = &mut self.tables.offsets;
+        let until = now.mono.plus_ms(change.invisible_ms);
         let new = if change.replaces_receipt { now.wall } else { popped_at };
         let popped_at = offsets.change_invisible_time(queue, offset, popped_at, (new, until), change.suspend)?;
         let failure = offsets.in_flight_message_mut(queue, offset)?.failure.take();

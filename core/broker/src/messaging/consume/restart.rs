@@ -90,7 +90,8 @@ impl<S: Store> Broker<S> {
             Some(last) => self.restart.as_ref().filter(|restart| last.age_ms > restart.elapsed_ms(self.now)).map(|_| 0),
             None => self.unverified_from(group, source).filter(|_| cannot_seek()),
         };
-        let (end, last) = (offset.max(0) as u64, last_read.and_then(|last| last.message));
+        let end = offset.max(0) as u64;
+        let last = last_read.and_then(|last| last.message);
         let before_last = 0..last.map_or(0, |(last, _)| last.max(0) as u64);
         let unverified = start.unwrap_or(end).min(end)..end;
         let age_ms = last_read.map_or(0, |last| last.age_ms as i64);

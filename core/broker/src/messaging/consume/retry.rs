@@ -81,10 +81,10 @@ pub(super) struct Verdict {
 
 impl<S: Store> Broker<S> {
     pub(super) fn judge_expiry(&self, group: &str, record: &Record<'_>, message: &InFlightMessage) -> Verdict {
-        let (before, attempts) =
-            (interruptions(record.topic, record.properties), record.reconsume_times.saturating_add(1));
-        let (count, retry) =
-            (before.unwrap_or(0), Verdict { is_dead_letter: false, is_attempt: true, interruptions: before });
+        let before = interruptions(record.topic, record.properties);
+        let attempts = record.reconsume_times.saturating_add(1);
+        let count = before.unwrap_or(0);
+        let retry = Verdict { is_dead_letter: false, is_attempt: true, interruptions: before };
         match message.failure.as_deref() {
             _ if message.is_suspended => Verdict { is_attempt: false, ..retry },
             // The client would have reported the start of such a message.

@@ -227,7 +227,8 @@ impl<S: Store> Broker<S> {
 
     /// Returns the offset of the first message in a queue that a group has not committed, if any.
     pub(super) fn next_retry(&self, group: &str, key: TopicKey, id: u32) -> Option<u64> {
-        let (name, bounds) = (self.log.queues().topic_name(key), self.known_bounds(key, id));
+        let name = self.log.queues().topic_name(key);
+        let bounds = self.known_bounds(key, id);
         let first = bounds.min.max(self.tables.deleted.first_offset(name, id));
         Some(first.max(self.tables.offsets.get(group, name, id).unwrap_or(0) as u64)).filter(|next| *next < bounds.max)
     }
@@ -248,7 +249,8 @@ impl<S: Store> Broker<S> {
     /// Returns whether a member reads a group's own retry topic. Beside members that pop, its queues can be assigned to
     /// one of those.
     fn pulls_own_retries(&self, group: &str) -> bool {
-        let (name, members) = (format!("{RETRY}{group}"), self.clients.groups.consumers(group));
+        let name = format!("{RETRY}{group}");
+        let members = self.clients.groups.consumers(group);
         let has_poppers = members.is_some_and(|it| it.must_pop || it.profiles().any(|profile| !profile.pulls));
         let is_owned = |(key, queues)| (0..queues).all(|id| self.is_owned(group, (key, id)));
         self.subscribes(group, &name) && (!has_poppers || self.read_queues(&name).is_some_and(is_owned))
@@ -285,13 +287,15 @@ impl<S: Store> Broker<S> {
         for id in 0..self.log.queues().queue_count(key) {
             while let Some(offset) = next_retry(self, id) {
                 budget.spend(DELIVERY_COST)?;
-                let (unit, mut result) = (self.read_cq_unit((key, id), offset)?, Ok(()));
+                let unit = self.read_cq_unit((key, id), offset)?;
+                let mut result = Ok(());
                 if unit.size > 0 {
                     self.deliver_record(now, unit.at, unit.size, budget, |broker, record| {
                         broker.move_plan(now, group, record).map_err(|refusal| result = Err(refusal)).ok()?
                     })?;
                 }
-                let (offsets, max) = (&mut self.tables.offsets, self.config.max_offsets);
+                let offsets = &mut self.tables.offsets;
+                let max = self.config.max_offsets;
                 offsets.required_flush_pos = self.log.end();
                 offsets.take_reset(group, name, id);
                 let commit = if keeps_popped { ConsumerOffsets::try_advance } else { ConsumerOffsets::try_commit };
@@ -305,7 +309,8 @@ impl<S: Store> Broker<S> {
 
     /// Returns where a retry of `group` goes, or `None` if it belongs to another group or to a deleted topic.
     fn move_plan(&mut self, now: Now, group: &str, record: &Record<'_>) -> Result<Option<DeliveryPlan>, Refusal> {
-        let (get, source) = (|name| properties::get(record.properties, name), retried_topic(record.topic, group));
+        let get = |name| properties::get(record.properties, name);
+        let source = retried_topic(record.topic, group);
         let topic = get(RETRY_TOPIC).unwrap_or_default();
         let is_foreign = source.is_some_and(|source| {
             source != topic || self.has_namesake_offsets(record.topic) && get(ORIGIN_GROUP) != Some(group)

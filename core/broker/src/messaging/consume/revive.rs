@@ -114,7 +114,8 @@ impl<S: Store> Broker<S> {
     }
 
     fn retry_plan(&mut self, now: Now, group: &str, record: &Record<'_>, message: &InFlightMessage) -> DeliveryPlan {
-        let (is_copy, verdict) = (record.topic.starts_with(RETRY), self.judge_expiry(group, record, message));
+        let is_copy = record.topic.starts_with(RETRY);
+        let verdict = self.judge_expiry(group, record, message);
         let mut plan = if verdict.is_dead_letter {
             dead_letter_plan(group, record, 1, message.failure.as_deref())
         } else {
@@ -188,7 +189,8 @@ impl<S: Store> Broker<S> {
             return;
         };
         let mut config = topic.config.clone();
-        (config.read_queues, config.write_queues) = (queues, queues.max(config.write_queues));
+        config.read_queues = queues;
+        config.write_queues = queues.max(config.write_queues);
         self.set_topic(now, config);
     }
 }

@@ -109,7 +109,8 @@ impl<S: Store> Broker<S> {
             .saturating_sub(from)
             .min(READ_AHEAD_RECORDS.min(limits.messages.saturating_mul(READ_AHEAD_BATCHES)) as u64);
         let end = end.min(from.saturating_add(MAX_SCAN_UNITS));
-        let (mut bytes, mut work) = (0, 0);
+        let mut bytes = 0;
+        let mut work = 0;
         let mut units: Vec<CqUnit> = Vec::with_capacity(SCAN_BATCH.min(limits.messages));
         while batch.next < end {
             units.clear();

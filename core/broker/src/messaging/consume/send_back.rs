@@ -51,7 +51,8 @@ impl<S: Store> Broker<S> {
     pub(crate) fn send_back(&mut self, now: Now, request: SendBack, is_loaded: bool) -> Result<(), PutError> {
         self.check_writable()?;
         let group = self.tables.groups.get_or_create(&self.config, now.wall, &request.group)?;
-        let (queues, can_consume) = (group.retry_queues, group.consume_enable);
+        let queues = group.retry_queues;
+        let can_consume = group.consume_enable;
         // A lite group reads no retry topic, so a retry copy would be lost. Its clients retry by not acknowledging.
         let is_lite = bound_topic(group).is_some();
         // A pop consumer retries without the group's retry queues, and sends back only its dead letters.
@@ -61,7 +62,8 @@ impl<S: Store> Broker<S> {
             return Ok(());
         }
         let not_found = || {
-            let (at, group) = (request.at, &request.group);
+            let at = request.at;
+            let group = &request.group;
             let remark = format!(
                 "look message by offset failed, {at}: no message is stored at that offset; to retry the message, send a copy to topic {RETRY}{group}"
             );

@@ -57,7 +57,8 @@ impl<S: Store> Broker<S> {
     /// Returns the selector of a pop that must leave messages to other filters.
     pub(super) fn shared_selector<'p>(&self, pop: &'p HeldPop) -> Option<&'p Selector> {
         let topic = self.log.queues().topic_name(pop.topic);
-        let (own, readers) = (pop.selector.as_deref()?, self.clients.readers.get(&pop.group, topic));
+        let own = pop.selector.as_deref()?;
+        let readers = self.clients.readers.get(&pop.group, topic);
         let has_others = readers.iter().any(|reader| reader.selector.id != own.id);
         // The deletion of a group removes its readers, but not its parked pops.
         let is_shared = has_others || keeps_unmatched(pop, topic);
@@ -82,13 +83,16 @@ impl<S: Store> Broker<S> {
         }
         let Some(own) = own else { return Ok(FilteredScan { scanned, unclaimed: Vec::new(), is_stopped: false }) };
         let topic = self.log.queues().topic_name(pop.topic);
-        let (readers, keeps_all) = (self.clients.readers.get(&pop.group, topic), keeps_unmatched(pop, topic));
+        let readers = self.clients.readers.get(&pop.group, topic);
+        let keeps_all = keeps_unmatched(pop, topic);
         let declared = declared_tags(self.tables.groups.get(&pop.group));
-        let (mut unclaimed, mut is_stopped, mut work) = (Vec::new(), false, 0);
+        let mut unclaimed = Vec::new();
+        let mut is_stopped = false;
+        let mut work = 0;
         for slice in core::mem::take(&mut scanned.slices) {
             let Ok((record, _)) = Record::parse(slice.as_ref()) else { continue };
-            let (offset, is_full) =
-                (record.queue_offset, scanned.slices.len() == limits.messages || work >= MAX_FILTER_BYTES);
+            let offset = record.queue_offset;
+            let is_full = scanned.slices.len() == limits.messages || work >= MAX_FILTER_BYTES;
             if !is_full && own.accepts(record.properties, &mut work) {
                 scanned.slices.push(slice);
                 continue;
@@ -128,7 +132,9 @@ impl<S: Store> Broker<S> {
         limits: ScanLimits,
     ) -> Result<Option<Claimed<S::LogSlice>>, CacheMiss> {
         let Some((offsets, end)) = self.tables.offsets.unclaimed_for(queue, own.id) else { return Ok(None) };
-        let (mut found, mut bytes, mut work) = (PullBatch::empty(end as u64), 0, 0);
+        let mut found = PullBatch::empty(end as u64);
+        let mut bytes = 0;
+        let mut work = 0;
         for (count, offset) in offsets.enumerate() {
             let is_full = found.slices.len() == limits.messages || bytes >= limits.bytes;
             let one = match self.scan_one((key, queue.2), offset as u64) {
@@ -202,7 +208,9 @@ impl<S: Store> Broker<S> {
 
     /// Returns whether a group other than `group` has wanted a message of `topic`, and has finished it.
     fn is_finished_elsewhere(&mut self, group: &str, topic: &str, record: &Record<'_>) -> bool {
-        let (offsets, queues, id) = (&self.tables.offsets, self.log.queues(), record.queue_id as u32);
+        let offsets = &self.tables.offsets;
+        let queues = self.log.queues();
+        let id = record.queue_id as u32;
         let is_copy = topic != record.topic;
         // The queue and the offset of a copy's original are unknown.
         let is_from = |starts: &[i64]| match starts.get(id as usize) {

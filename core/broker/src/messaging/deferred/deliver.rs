@@ -104,7 +104,8 @@ impl<S: Store> Broker<S> {
         if self.is_entry_full() {
             return self.deferred.finish_iteration(Some(now.mono.plus_ms(FULL_ENTRY_RETRY_MS)), first);
         }
-        let (mut next, mut exhausted_at) = (None, None);
+        let mut next = None;
+        let mut exhausted_at = None;
         let levels = self.deferred.levels.len();
         let source_count = levels + 4;
         self.deferred.awaits_storage = false;

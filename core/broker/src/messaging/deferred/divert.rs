@@ -53,10 +53,12 @@ impl<S: Store> Broker<S> {
         if props.delay > 0 {
             let levels = &self.config.delay_levels;
             let level = (props.delay as usize).min(levels.len());
-            let (due, count) = (now.wall.0.saturating_add(levels.delay(level)), levels.len().max(18) as i32);
+            let due = now.wall.0.saturating_add(levels.delay(level));
+            let count = levels.len().max(18) as i32;
             let destination =
                 Destination { topic: self.internal_target(SCHEDULE_TOPIC, count), queue_id: level as u32 - 1 };
-            let (timer_out, transaction) = (None, None);
+            let timer_out = None;
+            let transaction = None;
             return Ok(Some(Diversion {
                 destination,
                 topic: SCHEDULE_TOPIC,
@@ -87,10 +89,8 @@ impl<S: Store> Broker<S> {
                 "invalid delivery time: more than {max} s in the future (timerMaxDelaySec); choose an earlier time"
             )));
         }
-        let (destination, timer_out) = (
-            Destination { topic: self.internal_target(TIMER_TOPIC, 1), queue_id: 0 },
-            Some(TimerDeadline::new(at).out_ms.to_string()),
-        );
+        let destination = Destination { topic: self.internal_target(TIMER_TOPIC, 1), queue_id: 0 };
+        let timer_out = Some(TimerDeadline::new(at).out_ms.to_string());
         Ok(Some(Diversion { destination, topic: TIMER_TOPIC, timer_out, real_queue, due: None, transaction: None }))
     }
 }

@@ -85,7 +85,8 @@ impl<S: Store> Broker<S> {
             }
             if unit.size > 0 && self.deferred.timer.is_new(unit.at) {
                 budget.spend(1)?;
-                let (mut due, mut must_wait) = (false, false);
+                let mut due = false;
+                let mut must_wait = false;
                 self.deliver_record(now, unit.at, unit.size, budget, |broker, record| {
                     must_wait = broker.deferred.timer.needs_lookahead(now.wall.0, record, end);
                     if must_wait {
@@ -151,7 +152,8 @@ impl<S: Store> Broker<S> {
     ) -> Result<(), Blocked> {
         let mut rescheduled = false;
         self.deliver_record(now, unit.at, unit.size, budget, |broker, record| {
-            let (deferred, offset) = (&broker.deferred, record.queue_offset as QueueOffset);
+            let deferred = &broker.deferred;
+            let offset = record.queue_offset as QueueOffset;
             // A drain passes over a recall request, whose message may still be here.
             let is_recall = unit.magic & (ROLL | CANCEL) == CANCEL && broker.recall_epoch().is_some();
             if !is_recall

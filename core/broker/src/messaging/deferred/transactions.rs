@@ -128,7 +128,8 @@ impl<S: Store> Broker<S> {
             );
             PutError::Refused(Refusal::new(Code::SYSTEM_ERROR, remark))
         };
-        let (offset, at) = (u64::try_from(end.offset).unwrap_or(u64::MAX), LogPos(end.at.max(0) as u64));
+        let offset = u64::try_from(end.offset).unwrap_or(u64::MAX);
+        let at = LogPos(end.at.max(0) as u64);
         let transactions = &mut self.deferred.transactions;
         let exists = transactions.half_topic().is_some_and(|half| self.log.queues().range(half, 0).contains(&offset));
         if exists && transactions.next_op_to_replay().is_some() {
@@ -150,7 +151,8 @@ impl<S: Store> Broker<S> {
             Ok(slice) => slice.ok_or_else(|| error("no record starts at that offset"))?,
             Err(_) if end.loaded => return Err(error("the record could not be read from storage")),
             Err(missing) => {
-                let (call, end) = (end.call, PendingEnd { loaded: true, ..end });
+                let call = end.call;
+                let end = PendingEnd { loaded: true, ..end };
                 self.park_load(missing, call, move |broker, now, _| broker.resume_end_transaction(now, end));
                 return Ok(());
             }
@@ -198,7 +200,8 @@ impl<S: Store> Broker<S> {
 
     /// Appends the op record that marks a half message as resolved.
     fn append_op_record(&mut self, now: Now, offset: QueueOffset) -> Result<AppendResult, PutError> {
-        let (body, text) = (format!("{offset},"), properties::encode([(properties::TAGS, OP_TAG)]));
+        let body = format!("{offset},");
+        let text = properties::encode([(properties::TAGS, OP_TAG)]);
         let new_record = NewRecord {
             body: body.as_bytes(),
             properties: &text,
@@ -252,7 +255,8 @@ impl<S: Store> Broker<S> {
         self.log
             .check_capacity((unit.size as usize + COMMIT_OVERHEAD).min(self.log.max_append_len()))
             .map_err(PutError::from)?;
-        let (mut stays_open, mut discarded) = (false, None);
+        let mut stays_open = false;
+        let mut discarded = None;
         if unit.size > 0 {
             self.deliver_record(now, unit.at, unit.size, budget, |broker, record| {
                 if record.topic != HALF_TOPIC || record.queue_offset != offset as i64 {
@@ -328,7 +332,8 @@ impl<S: Store> Broker<S> {
         let get = |name| properties::get(half.properties, name);
         let (producer, candidates) = self.select_producer(half, times);
         let Some(conn) = producer else { return self.deferred.transactions.record_check(candidates, None) };
-        let (mut record, times) = (Vec::new(), times.to_string());
+        let mut record = Vec::new();
+        let times = times.to_string();
         let text = properties::without(half.properties, &[CHECK_TIMES, properties::CRC32]);
         let times = properties::encode([(CHECK_TIMES, &*times)]);
         let new_record = NewRecord {
@@ -339,7 +344,8 @@ impl<S: Store> Broker<S> {
             ..NewRecord::from_record(half, &text)
         };
         new_record.write(half.position, &mut record);
-        let (broker, offset_id) = (self.config.name.clone(), offset_id(&half.store_host, half.position));
+        let broker = self.config.name.clone();
+        let offset_id = offset_id(&half.store_host, half.position);
         let request = ProducerRequest::CheckTransaction {
             broker: Some(&broker),
             topic: Some(HALF_TOPIC),
@@ -362,8 +368,10 @@ impl<S: Store> Broker<S> {
     fn select_producer(&self, half: &Record<'_>, times: usize) -> (Option<ConnId>, usize) {
         let group = producer_group(half);
         let prefers_sender = times == 1 || times < self.config.transaction_check_max;
-        let (ip, port) = (half.born_host.ip().to_canonical(), half.born_host.port());
-        let (mut fallback, mut candidates) = (None, 0);
+        let ip = half.born_host.ip().to_canonical();
+        let port = half.born_host.port();
+        let mut fallback = None;
+        let mut candidates = 0;
         for conn in self.clients.groups.producers(group, self.links.request_count()) {
             candidates += 1;
             let peer = self.peer(conn);
@@ -450,7 +458,8 @@ impl<S: Store> Broker<S> {
             Ok(slice) => slice.ok_or_else(|| error("the message was not found on this broker"))?,
             Err(_) if resume.loaded => return Err(error("the record could not be read from storage")),
             Err(missing) => {
-                let (call, resume) = (resume.call, ResumeCheck { loaded: true, ..resume });
+                let call = resume.call;
+                let resume = ResumeCheck { loaded: true, ..resume };
                 self.park_load(missing, call, move |broker, now, _| broker.resume_check(now, resume));
                 return Ok(None);
             }

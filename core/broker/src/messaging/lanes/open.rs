@@ -78,7 +78,8 @@ impl<S: Store> Broker<S> {
         let log_end = self.log.end();
         self.check_slaves_available(name)?;
 
-        let (exists, end) = (self.log.lanes().contains(lane), self.log.light_next_offset(lane.as_str()));
+        let exists = self.log.lanes().contains(lane);
+        let end = self.log.light_next_offset(lane.as_str());
         let other = self.lanes.writers.close(lane).filter(|previous| *previous.id != *writer);
         let displaced = other.as_ref().map(|other| other.conn);
         self.lanes.writers.open(
@@ -101,7 +102,8 @@ impl<S: Store> Broker<S> {
 
     /// Checks that the broker and the owner have capacity for the new lane `lane`.
     fn check_lane_limits(&self, conn: ConnId, lane: LaneId) -> Result<(), Refusal> {
-        let (config, sets) = (&self.config, [self.log.lanes(), &self.lanes.writers.empty]);
+        let config = &self.config;
+        let sets = [self.log.lanes(), &self.lanes.writers.empty];
         let total: usize = sets.iter().map(|set| set.count(lane.kind())).sum();
         let owned: usize = sets.iter().map(|set| set.count_of_owner(lane)).sum();
         let by_cap = usize::try_from(config.max_log_bytes / CAP_BYTES_PER_LANE).unwrap_or(usize::MAX);
@@ -194,7 +196,8 @@ impl<S: Store> Broker<S> {
         } else if let Some(marker) = self.lanes.renewal.ready.iter().find(|next| (next.lane, next.index) == (lane, end))
         {
             // The disk was full, so retention deleted the entry before the log accepted the marker that repeats it.
-            let (position, key) = (marker.position.clone(), marker.key.clone());
+            let position = marker.position.clone();
+            let key = marker.key.clone();
             state.start = end.saturating_sub(1);
             state.last = Some(LaneEntry { index: state.start, position, key, ..LaneEntry::default() });
         }

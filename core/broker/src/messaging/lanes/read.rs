@@ -66,7 +66,9 @@ impl<S: Store> Broker<S> {
         from: QueueOffset,
         max: usize,
     ) -> Result<Vec<StoredEntry>, CacheMiss> {
-        let (mut units, mut entries, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut units = Vec::new();
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         let first = self.log.read_light(lane.as_str(), from, max, &mut units)?;
         for (index, unit) in (first..).zip(units.iter().map(|entry| entry.unit)) {
             let result = if unit.size == 0 { ReadResult::Corrupt } else { self.log.read(unit.at, unit.size as usize) };
@@ -101,7 +103,8 @@ impl<S: Store> Broker<S> {
             return Some((entry, Some((record.stored_at - record.born_at).max(0))));
         }
         let sent = self.response_for(record);
-        (entry.queue_id, entry.queue_offset) = (u32::try_from(sent.queue_id).ok(), sent.queue_offset);
+        entry.queue_id = u32::try_from(sent.queue_id).ok();
+        entry.queue_offset = sent.queue_offset;
         entry.msg_id = offset_id(&record.store_host, record.position);
         if !entry.key.is_empty() {
             entry.recall_handle = sent.recall_handle.into();

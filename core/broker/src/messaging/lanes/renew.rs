@@ -85,7 +85,8 @@ impl<S: Store> Broker<S> {
     pub(crate) fn start_lane_scan(&mut self, now: Now) {
         let renewal = &mut self.lanes.renewal;
         if self.log.lanes().total() > 0 && renewal.scan_at <= now.mono && renewal.is_idle() {
-            (renewal.scan_at, renewal.cursor) = (now.mono.plus_ms(SCAN_MS), Some(Bound::Unbounded));
+            renewal.scan_at = now.mono.plus_ms(SCAN_MS);
+            renewal.cursor = Some(Bound::Unbounded);
         }
     }
 
@@ -111,7 +112,8 @@ impl<S: Store> Broker<S> {
     /// Visits some lanes. Removes those without entries, and makes those due whose last entry is old or in the older
     /// half of the log. Returns the cursor to continue at.
     fn scan_lanes(&mut self, now: Now, cursor: Bound<LaneId>) -> Option<Bound<LaneId>> {
-        let (start, sealed_end) = (self.log.start(), self.newest_segment());
+        let start = self.log.start();
+        let sealed_end = self.newest_segment();
         let middle = if self.sealed_log_holds_markers(3) { LogPos(start.0.midpoint(self.log.end().0)) } else { start };
         let max_age = (self.config.retention.reserved_ms() / 2).max(MIN_AGE_MS);
         let lanes: Vec<_> = self.log.lanes().iter_from(cursor).take(SCANNED_PER_STEP).collect();
@@ -154,7 +156,9 @@ impl<S: Store> Broker<S> {
                 result => {
                     renewal.due.pop_front();
                     renewal.ready.extend(result.ok().flatten());
-                    (renewal.load, renewal.loads, renewal.load_at) = (None, 0, now.mono);
+                    renewal.load = None;
+                    renewal.loads = 0;
+                    renewal.load_at = now.mono;
                 }
             }
         }

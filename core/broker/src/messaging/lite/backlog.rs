@@ -57,7 +57,8 @@ impl<S: Store> Broker<S> {
         }
         let queue = &String::from(self.log.light_name(key));
         self.measure_light_queue(queue);
-        let (members, offsets) = (&self.lite.members, &self.tables.offsets.light);
+        let members = &self.lite.members;
+        let offsets = &self.tables.offsets.light;
         let interested = members.subscribed_groups(queue).chain(members.wildcard_groups(parent_of(queue)));
         let new: Vec<Name> = interested.filter(|group| offsets.get(group, queue).is_none()).cloned().collect();
         for name in new {

@@ -28,7 +28,8 @@ impl<S: Store> Broker<S> {
     ) -> HandlerResult<S::LogSlice> {
         self.attach_lite_client(now, call.conn, &receiver)?;
         let ReceiveOptions { ref group, ref topic, ref client, max, poll_ms, .. } = receiver;
-        let (invisible_ms, attempt) = (receiver.invisible_ms as i64, receiver.attempt.as_deref());
+        let invisible_ms = receiver.invisible_ms as i64;
+        let attempt = receiver.attempt.as_deref();
         let pop =
             self.begin_lite_pop(now, call, LiteRequest { group, topic, client, max, invisible_ms, poll_ms, attempt })?;
         self.run_lite_pop(now, LitePop { protocol: Protocol::Grpc(receiver), ..pop })

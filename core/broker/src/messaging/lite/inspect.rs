@@ -69,7 +69,8 @@ impl<S: Store> Broker<S> {
         let bounds = match self.light_bounds(&queue) {
             Ok(bounds) => bounds,
             Err(missing) => {
-                let (topic, lite) = (String::from(topic), String::from(lite));
+                let topic = String::from(topic);
+                let lite = String::from(lite);
                 self.park_load(missing, call, move |broker, _, _| broker.lite_topic_info(call, &topic, &lite));
                 return Ok(None);
             }
@@ -122,10 +123,12 @@ impl<S: Store> Broker<S> {
         lite: Option<&str>,
         top: Option<i32>,
     ) -> HandlerResult<S::LogSlice> {
-        let (parent, lite) = (self.lite_settings(group, None)?.parent, lite.filter(|lite| !lite.is_empty()));
+        let parent = self.lite_settings(group, None)?.parent;
+        let lite = lite.filter(|lite| !lite.is_empty());
         lite.map_or(Ok(()), check_lite_name)?;
         let queue = lite.map(|name| LiteTopic { parent: &parent, name }.queue());
-        let (sender, resource) = (self.conn_identity(call.conn), queue.as_ref().unwrap_or(&parent));
+        let sender = self.conn_identity(call.conn);
+        let resource = queue.as_ref().unwrap_or(&parent);
         self.tables.access.permit_topic(&sender, request::GET_LITE_GROUP_INFO, resource, Actions::GET)?;
         let mut info = LiteGroupInfo {
             oldest_unconsumed: -1,
@@ -158,7 +161,8 @@ impl<S: Store> Broker<S> {
 
     fn add_lite_lags(&self, info: &mut LiteGroupInfo, top: usize) {
         let progress = self.lite_progress(&info.group, &info.topic).unwrap_or_default();
-        (info.lag, info.oldest_unconsumed) = (progress.lag as i64, progress.oldest.map_or(-1, |at| at.0));
+        info.lag = progress.lag as i64;
+        info.oldest_unconsumed = progress.oldest.map_or(-1, |at| at.0);
         let backlog = self.tables.offsets.light.backlog(&info.group, &info.topic);
         let mut lagging: Vec<(&Name, Position)> = backlog.into_iter().flat_map(Backlog::lagging).collect();
         let entry = |(queue, position): &(&Name, Position)| LiteLag {
@@ -193,9 +197,12 @@ impl<S: Store> Broker<S> {
                 format!("invalid cursor for topic [{topic}]: use that of the previous page"),
             )
         })?;
-        let (limit, total) = (list_length(limit, 100, MAX_PAGE), self.log.light_count(Some(topic)));
+        let limit = list_length(limit, 100, MAX_PAGE);
+        let total = self.log.light_count(Some(topic));
         let prefix = LiteTopic { parent: topic, name: prefix.unwrap_or_default() }.queue();
-        let (mut queues, mut cursor, mut examined) = (Vec::new(), (total > 0).then_some(first), 0);
+        let mut queues = Vec::new();
+        let mut cursor = (total > 0).then_some(first);
+        let mut examined = 0;
         while let Some(from) = cursor.filter(|_| queues.len() < limit && examined < MAX_EXAMINED) {
             let step = limit - queues.len();
             examined += step;

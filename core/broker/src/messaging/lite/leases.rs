@@ -65,9 +65,11 @@ impl LiteLease {
         self.messages.truncate(1);
         self.messages.shrink_to_fit();
         if let Some(first) = self.messages.first_mut() {
-            (self.next, first.until) = (first.offset + 1, until.unwrap_or(first.until));
+            self.next = first.offset + 1;
+            first.until = until.unwrap_or(first.until);
         }
-        (self.holder, self.is_expired) = (None, until.is_none());
+        self.holder = None;
+        self.is_expired = until.is_none();
     }
 
     fn deadline(&self) -> Option<Instant> {

@@ -194,7 +194,8 @@ impl Members {
         let id = self.find(&key).unwrap_or(self.last_id + 1);
         if let Some(member) = self.by_id.get_mut(&id) {
             self.by_conn.remove(&member.conn, &id);
-            (member.conn, member.active_at) = (conn, now.mono);
+            member.conn = conn;
+            member.active_at = now.mono;
         } else {
             self.last_id = id;
             self.ids.insert(key.clone(), id);

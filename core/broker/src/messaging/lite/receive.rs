@@ -108,8 +108,10 @@ impl<S: Store> Broker<S> {
     /// same messages become the first to deliver, without counting a retry.
     fn begin_attempt(&mut self, now: Now, id: MemberId, attempt: Option<&str>) {
         let Some(member) = self.lite.members.get_mut(id) else { return };
-        (member.active_at, member.last_access) = (now.mono, now.wall);
-        let (group, popped_at) = (member.key.group.clone(), member.last_consume);
+        member.active_at = now.mono;
+        member.last_access = now.wall;
+        let group = member.key.group.clone();
+        let popped_at = member.last_consume;
         let Some((_, queues)) = member.last_attempt.take_if(|(last, _)| attempt == Some(last)) else { return };
         for queue in queues.into_iter().rev() {
             let key = (group.clone(), queue.clone());
@@ -203,7 +205,8 @@ impl<S: Store> Broker<S> {
             let resource = "unacknowledged messages in lite groups";
             return Err(limit_reached(resource, self.config.max_in_flight, "maxInFlight", "acknowledge messages"));
         }
-        let (delivered, queues) = (Delivered::empty(now.wall), Vec::new());
+        let delivered = Delivered::empty(now.wall);
+        let queues = Vec::new();
         let mut batch = LiteBatch { delivered, bytes: 0, queues, missing: None, has_more: false };
         let mut left_ready = Vec::new();
         while batch.delivered.slices.len() < pop.max
@@ -304,7 +307,8 @@ impl<S: Store> Broker<S> {
     ) -> HandlerResult<S::LogSlice> {
         if batch.delivered.slices.is_empty() {
             if let Some(missing) = batch.missing {
-                let (call, pop_group) = (pop.call, Some(String::from(&*pop.group)));
+                let call = pop.call;
+                let pop_group = Some(String::from(&*pop.group));
                 let resume = Box::new(move |broker: &mut Self, now, _: &[u8]| broker.run_lite_pop(now, pop));
                 self.start_load(missing, Some(LoadWaiter { call, pop_group, resume }));
                 return Ok(None);
@@ -325,7 +329,8 @@ impl<S: Store> Broker<S> {
         if let Some(missing) = batch.missing {
             self.load_ahead(missing);
         }
-        let (count, bytes) = (batch.delivered.slices.len() as u64, batch.bytes as u64);
+        let count = batch.delivered.slices.len() as u64;
+        let bytes = batch.bytes as u64;
         self.statistics.record_read(&pop.group, true, 0);
         if let Some(topic) = self.tables.topics.get(parent) {
             self.statistics.record_get(topic.key, &pop.group, count, bytes);
@@ -333,7 +338,8 @@ impl<S: Store> Broker<S> {
         }
         self.clients.quotas.charge(now.mono, QuotaKey::Consumer(pop.call.conn), self.config.client_quota, count, bytes);
         if let Some(member) = self.lite.members.get_mut(pop.member) {
-            (member.last_consume, member.last_attempt) = (now.wall, pop.attempt.clone().map(|id| (id, batch.queues)));
+            member.last_consume = now.wall;
+            member.last_attempt = pop.attempt.clone().map(|id| (id, batch.queues));
         }
         self.end_lite_pop(pop, Code::SUCCESS, batch.delivered)
     }
@@ -369,7 +375,8 @@ impl<S: Store> Broker<S> {
     ) -> bool {
         let Some((mut lease, index)) = self.take_lease(key, popped_at, offset) else { return false };
         for message in lease.messages.iter_mut().skip(index).take(if change.suspend { usize::MAX } else { 1 }) {
-            (message.until, message.is_suspended) = (self.now.mono.plus_ms(change.invisible_ms), change.suspend);
+            message.until = self.now.mono.plus_ms(change.invisible_ms);
+            message.is_suspended = change.suspend;
         }
         // The later messages of a failed batch are returned or renewed, which must not hide the failure.
         if !change.suspend && (index == 0 || change.failure.0 != Cause::Expired) {

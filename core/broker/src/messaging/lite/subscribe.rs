@@ -70,7 +70,8 @@ impl<S: Store> Broker<S> {
         while let Some(change) = pending.changes.pop_front() {
             if let Err(missing) = self.find_start_offsets(&change, &mut pending.starts) {
                 // Wait like a pop, so that the request is dropped if its connection closes.
-                let (call, pop_group) = (pending.call, Some(change.group.clone()));
+                let call = pending.call;
+                let pop_group = Some(change.group.clone());
                 pending.changes.push_front(change);
                 let resume = Box::new(move |broker: &mut Self, now, _: &[u8]| broker.run_lite_changes(now, pending));
                 self.start_load(missing, Some(LoadWaiter { call, pop_group, resume }));
@@ -118,7 +119,8 @@ impl<S: Store> Broker<S> {
         change: &SubscriptionChange,
         starts: &[Option<QueueOffset>],
     ) -> Result<(), Refusal> {
-        let (group, client) = (change.group.as_str().into(), change.client.as_str().into());
+        let group = change.group.as_str().into();
+        let client = change.client.as_str().into();
         let key = MemberKey { group, client, owner: Owner::from(&sender.0) };
         let queues: Vec<Name> =
             change.lite_topics.iter().map(|name| LiteTopic { parent: &change.topic, name }.queue().into()).collect();
@@ -169,7 +171,8 @@ impl<S: Store> Broker<S> {
         sender: &(Principal, IpAddr),
         change: &SubscriptionChange,
     ) -> Result<LiteSettings, Refusal> {
-        let (group, topic) = (&*change.group, &*change.topic);
+        let group = &*change.group;
+        let topic = &*change.topic;
         self.check_lite_readable(now, group, topic)?;
         let model = || self.tables.groups.get(group).and_then(LiteSettings::of).map(|settings| settings.model);
         if change.wildcard == Some(true) && model() != Some(Model::Wildcard) {
@@ -199,7 +202,8 @@ impl<S: Store> Broker<S> {
     /// Makes a group a lite group if groups are created automatically, and this one was never configured or used.
     /// A token holder also needs permission to create the group.
     fn bind_unused_group(&mut self, now: Now, (principal, ip): &(Principal, IpAddr), name: &str, topic: &str) {
-        let (default, offsets) = (GroupConfig::new(name), &self.tables.offsets);
+        let default = GroupConfig::new(name);
+        let offsets = &self.tables.offsets;
         if !self.config.auto_create_group || self.tables.groups.get(name) != Some(&default) {
             return;
         }
@@ -289,7 +293,8 @@ impl<S: Store> Broker<S> {
     pub(super) fn evict_subscriber(&mut self, id: MemberId, queue: &Name) {
         self.lite.members.unsubscribe(id, queue);
         let Some((member, topic)) = self.lite.members.get(id).zip(LiteTopic::from_queue(queue)) else { return };
-        let (conn, key) = (member.conn, member.key.clone());
+        let conn = member.conn;
+        let key = member.key.clone();
         #[cfg(feature = "grpc")]
         let conn = self.registered_conn(&key, conn).unwrap_or(conn);
         let notice = Lite::Unsubscribed { client: &key.client, group: &key.group, lite: topic.name };

@@ -41,13 +41,15 @@ impl<S: Store> Broker<S> {
             if data.message_model == BROADCASTING {
                 continue;
             }
-            let (retry, queues) = (format!("{RETRY}{}", data.group), config.retry_queues.max(1));
+            let retry = format!("{RETRY}{}", data.group);
+            let queues = config.retry_queues.max(1);
             _ = self.reserve_own_retry_topic(&retry);
             if let Err(refusal) = self.ensure_topic(now, &retry, queues) {
                 self.report_refused_group(call, heartbeat, refusal);
             }
         }
-        let (config, filters) = (&self.config, &mut self.clients.filters);
+        let config = &self.config;
+        let filters = &mut self.clients.filters;
         let compile = &mut |new: &Subscription| filters.for_subscription(config, new).ok();
         let principal = &self.clients.principals.get(&call.conn).map(Principal::identity).unwrap_or_default();
         let (changed, sub_changed) =

@@ -71,7 +71,8 @@ impl<S: Store> Broker<S> {
         client: &str,
         queues: Vec<((TopicKey, u32), MessageQueue)>,
     ) -> Option<Reply<S::LogSlice>> {
-        let (writer, locks) = (&mut self.writer, &mut self.clients.locks);
+        let writer = &mut self.writer;
+        let locks = &mut self.clients.locks;
         let next = writer.version(Table::QueueLocks) + 1;
         let version = queues.iter().map(|(queue, _)| locks.schedule_save(group, *queue, next)).max().unwrap_or(0);
         if version == next {

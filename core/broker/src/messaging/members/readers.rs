@@ -45,7 +45,8 @@ impl<S: Store> Broker<S> {
             return Err(Refusal::new(Code::SYSTEM_BUSY, remark));
         }
         let Some(reader) = readers.find(group, topic, text) else { return Ok(None) };
-        let (selector, is_known) = (Arc::clone(&reader.selector), !is_new && reader.is_present());
+        let selector = Arc::clone(&reader.selector);
+        let is_known = !is_new && reader.is_present();
         reader.is_ordered = pop.order.is_some();
         // The pop of a member can precede the heartbeat that has its filter.
         if !(is_member && reader.has_member) {
@@ -103,7 +104,8 @@ impl<S: Store> Broker<S> {
     }
 
     fn update_topic_readers(&mut self, group: &str, topic: &str) {
-        let (clients, key) = (&mut self.clients, (group, topic));
+        let clients = &mut self.clients;
+        let key = (group, topic);
         let readers = &mut clients.readers;
         for (kind, text) in self.tables.offsets.shared_filters(group, topic).iter().filter_map(|it| it.split_once(':'))
         {
@@ -138,7 +140,8 @@ impl<S: Store> Broker<S> {
 
     /// Decides whether the members must pop and whether they conflict, and tells them of a change.
     fn compare_members(&mut self, group: &str) {
-        let (readers, now) = (&self.clients.readers, self.now.mono);
+        let readers = &self.clients.readers;
+        let now = self.now.mono;
         let Some(members) = self.clients.groups.consumers_mut(group) else { return };
         let mut pulled = members.profiles().filter(|it| it.mode == ReadMode::Pull).flat_map(Profile::own);
         let must_pop = members.has_uneven_topics()
@@ -154,7 +157,9 @@ impl<S: Store> Broker<S> {
         let is_new_conflict = conflict.is_some() && members.conflict.is_none();
         members.conflict = conflict;
         if let Some(conflict) = members.take_unreported_conflict(now) {
-            let (group, members, subscriptions) = (group.into(), conflict.members, conflict.subscriptions);
+            let group = group.into();
+            let members = conflict.members;
+            let subscriptions = conflict.subscriptions;
             self.out.push_back(Output::Event(ServerEvent::SubscriptionConflict { group, members, subscriptions }));
         }
         if core::mem::replace(&mut members.must_pop, must_pop) != must_pop {

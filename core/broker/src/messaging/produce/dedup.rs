@@ -159,14 +159,16 @@ impl<S: Store> Broker<S> {
         send: &SendMessage<'_>,
         mut at: LogPos,
     ) -> Result<Option<SendResponse>, CacheMiss> {
-        let (mut positions, mut first) = (Vec::new(), None);
+        let mut positions = Vec::new();
+        let mut first = None;
         for message in messages(send) {
             let slice = self.log.record_below(at, self.log.watermark(Watermark::Written))?;
             let Some(Ok((record, _))) = slice.as_ref().map(|slice| Record::parse(slice.as_ref())) else {
                 return Ok(None);
             };
             let key = |text| SystemProperties::parse(text).send_key();
-            let (offset, transactions) = (record.queue_offset as u64, &self.deferred.transactions);
+            let offset = record.queue_offset as u64;
+            let transactions = &self.deferred.transactions;
             // The broker would ignore the commit of a half message that it has rolled back.
             let is_resolved = record.topic == HALF_TOPIC
                 && (transactions.next_op_to_replay().is_some() || transactions.first_open_from(offset) != offset);
@@ -202,7 +204,8 @@ impl<S: Store> Broker<S> {
     /// Returns the response that the send of a stored message got.
     pub(crate) fn response_for(&self, record: &Record<'_>) -> SendResponse {
         let get = |name| properties::get(record.properties, name);
-        let ((topic, queue_id), key) = (destination(record), get(UNIQ_KEY).unwrap_or_default());
+        let (topic, queue_id) = destination(record);
+        let key = get(UNIQ_KEY).unwrap_or_default();
         let is_recallable = record.topic == TIMER_TOPIC && !topic.starts_with(RETRY);
         let timer_out = get(TIMER_OUT_MS).and_then(|ms| ms.parse::<i64>().ok()).filter(|_| is_recallable);
         let handle = timer_out.map(|ms| self.recall_handle(topic, ms.saturating_add(1), key));

@@ -89,7 +89,8 @@ impl<S: Store> Broker<S> {
         if !props.has_light_properties() {
             return self.append(&mut [(*record, tags, props)], destination, kind);
         }
-        let (mut buffers, limit) = (LightBuffers::default(), self.config.light_queue_limit());
+        let mut buffers = LightBuffers::default();
+        let limit = self.config.light_queue_limit();
         let assigned = self.assign_light(record, props, limit + limit / DEFERRED_EXCESS_DIVISOR, &mut buffers);
         let refusal = match assigned {
             Ok(text) => {
@@ -141,7 +142,8 @@ impl<S: Store> Broker<S> {
                     "the batch names a lite topic that one of its messages does not; set __LITE_TOPIC on each message",
                 ));
             }
-            let (own, mut names) = (without_offsets(text), String::new());
+            let own = without_offsets(text);
+            let mut names = String::new();
             self.resolve_light_names(topic, &own, &mut names)?;
             let own =
                 if names.is_empty() { own.into_owned() } else { properties::without(&own, &ASSIGNED).into_owned() };
@@ -190,7 +192,8 @@ impl<S: Store> Broker<S> {
         if topic.starts_with(RETRY) || topic.starts_with(DLQ) || BROKER_ONLY.contains(&topic) {
             return Ok(());
         }
-        let (mut lite, mut dispatch) = (None, None);
+        let mut lite = None;
+        let mut dispatch = None;
         for (name, value) in properties::iter(text) {
             match name {
                 LITE_TOPIC => lite = Some(value),
@@ -267,7 +270,8 @@ impl<S: Store> Broker<S> {
     /// Records and registers the time of a parent's first lite topic, from which the NameServers choose its home.
     pub(crate) fn record_lite_since(&mut self, parent: &str) {
         let Some(topic) = self.tables.topics.get(parent).filter(|topic| !topic.policy.has_lite_since) else { return };
-        let (mut config, key) = (topic.config.clone(), topic.key);
+        let mut config = topic.config.clone();
+        let key = topic.key;
         let since = if self.log.light_count(Some(parent)) > 0 { 0 } else { self.now.wall.0 };
         set_lite_since(&mut config.attributes, since);
         self.tables.topics.set(self.now.wall, config, key);

@@ -61,7 +61,8 @@ impl<S: Store> Broker<S> {
             && send.queue_id >= 0
             && send.attempt.is_none();
         let is_allowed = |text: &str| {
-            let (props, key) = (SystemProperties::parse(text), properties::get(text, SHARDING_KEY));
+            let props = SystemProperties::parse(text);
+            let key = properties::get(text, SHARDING_KEY);
             match &shares {
                 _ if props.has_lite || props.timer || props.delay > 0 || key.is_none() && !may_hide_key => true,
                 None => false,

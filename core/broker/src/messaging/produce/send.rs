@@ -139,12 +139,14 @@ impl<S: Store> Broker<S> {
             props.has_lane.then(|| self.check_conditional_send(call.conn, send.properties, props.half)).transpose()?;
         self.validate_message(send, &props)?;
         let destination = self.writable_destination(send, props.has_lite)?;
-        let (mut send, mut stored_at) = (send, now.wall);
+        let mut send = send;
+        let mut stored_at = now.wall;
         let transferred;
         if props.has_times && ACCEPTS_TRANSFERS {
             let times = self.admit_transferred_send(call.conn, send, &destination, [send.properties].into_iter())?;
             transferred = SendMessage { born_at: times[0].0, ..*send };
-            (send, stored_at) = (&transferred, times[0].1);
+            send = &transferred;
+            stored_at = times[0].1;
         }
         let generated_key = props.unique_key.is_none().then(|| self.defaults.unique_keys.next(now));
         props.unique_key = props.unique_key.or(generated_key.as_deref());
@@ -296,8 +298,11 @@ impl<S: Store> Broker<S> {
         }
         // The messages are checked for lite topics below.
         let destination = self.writable_destination(send, true)?;
-        let (mut entries, mut kind) = (Vec::<BatchMessage<'_>>::new(), MessageKind::Normal);
-        let (mut has_light, mut all_lite, mut has_times) = (header.has_lite, true, false);
+        let mut entries = Vec::<BatchMessage<'_>>::new();
+        let mut kind = MessageKind::Normal;
+        let mut has_light = header.has_lite;
+        let mut all_lite = true;
+        let mut has_times = false;
         for entry in batch::entries(send.body) {
             let entry = entry.map_err(|e| illegal(&format!("malformed batch body: {e}")))?;
             let props = SystemProperties::parse(entry.properties);
@@ -350,7 +355,8 @@ impl<S: Store> Broker<S> {
         if let Some(extras) = &extras {
             records.iter_mut().zip(extras.iter()).for_each(|((record, ..), extra)| record.extra = extra);
         }
-        let (stored, count) = (self.append(&mut records, &destination, kind), records.len());
+        let stored = self.append(&mut records, &destination, kind);
+        let count = records.len();
         self.defaults.default_properties = default_properties;
         let stored = stored?;
         if let Some((lane, _)) = lane {
@@ -379,7 +385,8 @@ impl<S: Store> Broker<S> {
             return Err(illegal("the message body is empty; send at least one byte"));
         }
         if send.body.len() > self.config.max_message_size {
-            let (len, max) = (send.body.len(), self.config.max_message_size);
+            let len = send.body.len();
+            let max = self.config.max_message_size;
             return Err(illegal(&format!(
                 "the message body is {len} bytes, but maxMessageSize is {max}; send a smaller body or raise the limit"
             )));

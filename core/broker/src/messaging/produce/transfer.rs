@@ -61,7 +61,8 @@ impl<S: Store> Broker<S> {
         if self.log.is_counting_sizes() {
             return false;
         }
-        let (log, topics) = (&self.log, &self.tables.topics);
+        let log = &self.log;
+        let topics = &self.tables.topics;
         let own = || topics.after(None).filter(|topic| !self.is_system_topic(&topic.config.name));
         let live_bytes = |end| -> u64 { own().map(|topic| log.topic_bytes_in(topic.key, log.start()..end)).sum() };
         let due_end = log.start_for_append(len).max(log.start().plus(log.segment_size()));
@@ -96,7 +97,8 @@ impl<S: Store> Broker<S> {
             let remark = format!("permission denied: the property {TIMES} requires Update on the cluster; remove it");
             Refusal::new(Code::NO_PERMISSION, remark)
         })?;
-        let (mut last, mut times) = (self.last_store_time(destination)?.max(Unix(1)), Vec::new());
+        let mut last = self.last_store_time(destination)?.max(Unix(1));
+        let mut times = Vec::new();
         for text in messages {
             let (born, stored) = parse_times(text).ok_or_else(|| {
                 illegal(&format!("invalid property {TIMES}: set it on every message, as BORN,STORED in Unix ms"))

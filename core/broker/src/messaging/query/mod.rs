@@ -148,7 +148,8 @@ impl<S: Store> Broker<S> {
             if let Err(missing) = self.scan_tag(scan, (&query.topic, &query.key), (query.start, query.end)) {
                 return self.resume_query_after(missing, query);
             }
-            let (indexed_end, positions) = (query.visible_end, core::mem::take(&mut scan.positions));
+            let indexed_end = query.visible_end;
+            let positions = core::mem::take(&mut scan.positions);
             query.candidates = Some(IndexResult { indexed_end, last: (self.now.wall, indexed_end), positions });
         }
         let Some(candidates) = &mut query.candidates else {
@@ -186,7 +187,8 @@ impl<S: Store> Broker<S> {
             query.kept_before = LogPos(0);
         }
         let candidates = candidates.clone();
-        let (mut slices, mut bytes) = (Vec::new(), 0);
+        let mut slices = Vec::new();
+        let mut bytes = 0;
         for at in candidates.positions.iter().rev().take(MAX_CANDIDATES) {
             let slice = match self.log.record_at(*at) {
                 Ok(Some(slice)) if self.is_query_result(&query, slice.as_ref()) => slice,

@@ -42,11 +42,13 @@ impl<S: Store> Broker<S> {
     ) -> Result<(), CacheMiss> {
         let queues = self.log.queues();
         let Some(topic) = queues.topic_key(topic) else { return Ok(()) };
-        let (count, hash) = (queues.queue_count(topic), tag_code(Some(tag)));
+        let count = queues.queue_count(topic);
+        let hash = tag_code(Some(tag));
         while scan.queue_id < count {
             if scan.offsets.is_none() {
                 let mut find = |at| self.log.offset_at((topic, scan.queue_id), at, Boundary::Lower, &mut scan.probes);
-                let (low, high) = (find(start)? as u64, find(Unix(end.0.saturating_add(1)))? as u64);
+                let low = find(start)? as u64;
+                let high = find(Unix(end.0.saturating_add(1)))? as u64;
                 let limit = high.saturating_sub(MAX_ENTRIES / u64::from(count));
                 scan.is_truncated |= low < limit;
                 scan.offsets = Some(low.max(limit)..high);
@@ -67,7 +69,8 @@ impl<S: Store> Broker<S> {
                     }
                 }
             }
-            (scan.queue_id, scan.offsets) = (scan.queue_id + 1, None);
+            scan.queue_id += 1;
+            scan.offsets = None;
         }
         Ok(())
     }

@@ -27,7 +27,8 @@ impl<S: Store> Broker<S> {
             IncomingQueue::list(&config.attributes).partition(|queue| queue.id < count);
         let ids: Vec<_> = included.iter().map(|queue| queue.id).collect();
         let Some(last) = ids.iter().max() else { return };
-        let (others, count) = (IncomingQueue::format(others.into_iter()), *last as i32 + 1);
+        let others = IncomingQueue::format(others.into_iter());
+        let count = *last as i32 + 1;
         let count = count.max(history_queues(&config.attributes));
         self.skip_history(&config.name, &ids);
         set_attribute(&mut config.attributes, INCOMING_QUEUES, &others);
@@ -36,7 +37,8 @@ impl<S: Store> Broker<S> {
 
     /// Moves the topic's groups to the end of some queues, because they have consumed those messages on the drained broker.
     pub(crate) fn skip_history(&mut self, topic: &str, ids: &[u32]) {
-        let (key, offsets) = (self.log.topic(topic), &self.tables.offsets);
+        let key = self.log.topic(topic);
+        let offsets = &self.tables.offsets;
         let mut groups: OrdSet<&str> =
             offsets.groups_of_topic(topic).filter(|group| offsets.queue_offsets(group, topic).is_some()).collect();
         groups.extend(self.holders(topic));

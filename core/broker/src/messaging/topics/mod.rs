@@ -43,7 +43,8 @@ impl<S: Store> Broker<S> {
         let stored_topics = if self.is_raft_follower() { Vec::new() } else { self.unlisted_topics() };
         let read_write = topics::READ | topics::WRITE;
         let all = read_write | topics::INHERIT;
-        let (cluster, name) = (self.config.cluster.clone(), self.config.name.clone());
+        let cluster = self.config.cluster.clone();
+        let name = self.config.name.clone();
         let replies = format!("{cluster}{REPLY_TOPIC}");
         // A NameServer refuses a broker's first registration if it lists only one topic. The cluster topic and the
         // broker topic can have the same name, so always create a third topic, as the Java broker does.
@@ -94,7 +95,8 @@ impl<S: Store> Broker<S> {
             self.guard_history_queues(&mut config);
         }
         self.update_recovery(now, &mut config);
-        let (name, is_new) = (config.name.clone(), self.tables.topics.get(&config.name).is_none());
+        let name = config.name.clone();
+        let is_new = self.tables.topics.get(&config.name).is_none();
         let key = self.log.topic(&name);
         if self.topic_config(&name).is_some_and(|old| old.read_queues < config.read_queues) {
             self.release_readers_of(now, key);

@@ -62,8 +62,10 @@ impl<S: Store> Broker<S> {
     /// Returns the number of messages in a queue that the topic's slowest group has yet to consume. Without a group, that
     /// is all of them. The count includes messages that are not visible yet.
     pub(crate) fn count_unconsumed(&self, topic: &Topic, id: u32) -> u64 {
-        let (name, offsets) = (&*topic.config.name, &self.tables.offsets);
-        let (start, end) = (self.known_bounds(topic.key, id).min, self.log.queues().next_offset(topic.key, id));
+        let name = &*topic.config.name;
+        let offsets = &self.tables.offsets;
+        let start = self.known_bounds(topic.key, id).min;
+        let end = self.log.queues().next_offset(topic.key, id);
         if start >= end {
             return 0;
         }

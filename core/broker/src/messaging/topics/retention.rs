@@ -42,7 +42,8 @@ impl<S: Store> Broker<S> {
 
     /// Returns the retentions of a topic. A retry or dead-letter topic without one inherits the longer ones of its sources.
     pub(crate) fn retentions_of(&self, name: &str) -> Retentions {
-        let (mut found, default_ms) = (self.own_retentions(name), self.default_retention_ms());
+        let mut found = self.own_retentions(name);
+        let default_ms = self.default_retention_ms();
         let group = name.strip_prefix(RETRY).or_else(|| name.strip_prefix(DLQ)).filter(|_| !found.current.is_set());
         let Some(group) = group else { return found };
         let popped = self.retry_owners(name).into_iter().map(|(_, topic)| topic);
@@ -63,7 +64,8 @@ impl<S: Store> Broker<S> {
     /// Returns the committed retentions of a topic. An uncommitted change protects messages as a recovery period does.
     fn own_retentions(&self, name: &str) -> Retentions {
         let policy = |tables: &Tables| tables.topics.get(name).map_or_else(TopicPolicy::default, |topic| topic.policy);
-        let (committed, latest) = (policy(self.committed_tables()), policy(&self.tables));
+        let committed = policy(self.committed_tables());
+        let latest = policy(&self.tables);
         let uncommitted = Some(latest.retention()).filter(|latest| *latest != committed.retention());
         let previous = self.union_of(self.recoverable(&committed), uncommitted);
         Retentions { current: committed.retention(), previous }
@@ -81,7 +83,8 @@ impl<S: Store> Broker<S> {
     pub(super) fn update_recovery(&mut self, now: Now, config: &mut TopicConfig) {
         // A replica copies the attribute from its master.
         let Some(old) = self.tables.topics.get(&config.name).filter(|_| !self.is_slave()) else { return };
-        let (new, topic) = (TopicPolicy::of(&config.attributes), config.name.clone());
+        let new = TopicPolicy::of(&config.attributes);
+        let topic = config.name.clone();
         let event = if retention_values(&old.config.attributes) != retention_values(&config.attributes) {
             let queues = self.log.queues();
             let has_messages = (0..queues.queue_count(old.key)).any(|id| !queues.range(old.key, id).is_empty());

@@ -39,7 +39,8 @@ pub fn conflict(
              the broker that has the wrong data directory with its own or an empty one, or stop {original} first to rename it"
         ));
     }
-    let (former, own) = (&holder.name, holder.store_id.as_ref()?);
+    let former = &holder.name;
+    let own = holder.store_id.as_ref()?;
     expected.filter(|mark| former != name && mark.id != *own).map(|_| {
         format!(
             "{name} has the store of {former} instead of its own; restart it with the right data directory, or run \
@@ -94,7 +95,8 @@ mod tests {
             ("a swapped store", "b", Some("x"), Some("y"), ("d", "z"), true),
         ] {
             let holder = Holder { name: "a".into(), store_id: id.map(String::from), ..Holder::default() };
-            let (expected, masters) = (expected.map(|id| mark(id, 0, 0)), [(master.0.into(), master.1.into())]);
+            let expected = expected.map(|id| mark(id, 0, 0));
+            let masters = [(master.0.into(), master.1.into())];
             assert_eq!(conflict(name, &holder, expected.as_ref(), &masters).is_some(), conflicts, "{case}");
         }
     }

@@ -113,7 +113,8 @@ impl SqlFilter {
                 let rest: String = text.get(reason.at..).unwrap_or_default().chars().take(20).collect();
                 let rest = rest.replace(char::is_control, " ");
                 let context = if rest.is_empty() { "end of input".into() } else { format!("[{rest}]") };
-                let (at, reason) = (reason.at, reason.reason);
+                let at = reason.at;
+                let reason = reason.reason;
                 return refuse(&format!("invalid SQL92 expression at byte {at}, {context}: {reason}"));
             }
         };
@@ -265,7 +266,8 @@ mod tests {
     #[test]
     fn filter_cache_shares_expressions_and_is_bounded() {
         // This test covers guarantees SEC-8 and SEC-10.
-        let (mut filters, config) = (FilterCache::default(), BrokerConfig::default());
+        let mut filters = FilterCache::default();
+        let config = BrokerConfig::default();
         let compile = |filters: &mut FilterCache, text: &str| match filters.for_expression(&config, "SQL92", text) {
             Ok(Filter::Sql(sql)) => Some(sql),
             Ok(_) => None,
@@ -289,7 +291,8 @@ mod tests {
 
     #[test]
     fn tag_expressions_are_parsed_and_limited() {
-        let (mut filters, config) = (FilterCache::default(), BrokerConfig::default());
+        let mut filters = FilterCache::default();
+        let config = BrokerConfig::default();
         let mut filter = |kind: &str, text: &str| filters.for_expression(&config, kind, text);
         assert!(matches!(filter("", "*"), Ok(Filter::All)));
         assert!(matches!(filter("TAG", " || "), Ok(Filter::All)));

@@ -87,7 +87,8 @@ impl QueueLocks {
             lock.previous.push(core::mem::replace(&mut lock.client, client.to_owned()));
             lock.version = None;
         }
-        (lock.held, lock.expires_at) = (true, expires_at);
+        lock.held = true;
+        lock.expires_at = expires_at;
         true
     }
 
@@ -158,7 +159,9 @@ impl QueueLocks {
     pub fn unlock(&mut self, now: Instant, group: &str, queue: (TopicKey, u32), client: &str) -> bool {
         let lock = self.table.get_mut(group).and_then(|locks| locks.get_mut(&queue));
         let Some(lock) = lock.filter(|lock| lock.client == client && lock.held) else { return false };
-        (lock.held, lock.expires_at, lock.version) = (false, now.plus_ms(LOCK_TTL_MS), None);
+        lock.held = false;
+        lock.expires_at = now.plus_ms(LOCK_TTL_MS);
+        lock.version = None;
         true
     }
 
@@ -214,7 +217,8 @@ mod tests {
     #[test]
     fn lock_is_renewed_expires_and_is_released() {
         // This test covers guarantee ORD-4.
-        let (mut locks, at) = (QueueLocks::default(), |ms| Instant(0).plus_ms(ms));
+        let mut locks = QueueLocks::default();
+        let at = |ms| Instant(0).plus_ms(ms);
         assert!(locks.lock(at(0), "G", QUEUE, "a"));
         assert!(!locks.lock(at(60_000), "G", QUEUE, "b"), "one holder at a time");
         assert!(locks.lock(at(60_000), "H", QUEUE, "b"), "groups lock independently");
@@ -234,7 +238,8 @@ mod tests {
     #[test]
     fn previous_holder_cannot_commit() {
         // This test covers guarantee ORD-4.
-        let (mut locks, at) = (QueueLocks::default(), |ms| Instant(0).plus_ms(ms));
+        let mut locks = QueueLocks::default();
+        let at = |ms| Instant(0).plus_ms(ms);
         let other = |locks: &QueueLocks, at, client: &str| {
             locks.conflicting_holder(at, "G", QUEUE, client, |_| true).map(String::from)
         };
@@ -252,7 +257,8 @@ mod tests {
     #[test]
     fn earlier_holder_cannot_commit() {
         // This test covers guarantee ORD-4.
-        let (mut locks, at) = (QueueLocks::default(), |ms| Instant(0).plus_ms(ms));
+        let mut locks = QueueLocks::default();
+        let at = |ms| Instant(0).plus_ms(ms);
         locks.lock(at(0), "G", QUEUE, "a");
         for client in ["b", "c"] {
             locks.lock(at(60_001), "G", QUEUE, client);
@@ -263,7 +269,8 @@ mod tests {
 
     #[test]
     fn departed_holder_does_not_block_concurrent_consumer() {
-        let (mut locks, at) = (QueueLocks::default(), |ms| Instant(0).plus_ms(ms));
+        let mut locks = QueueLocks::default();
+        let at = |ms| Instant(0).plus_ms(ms);
         locks.lock(at(0), "G", QUEUE, "a");
         locks.unlock(at(1), "G", QUEUE, "a");
         locks.lock(at(2), "G", QUEUE, "b");

@@ -77,8 +77,10 @@ mod tests {
 
     #[test]
     fn quota_allows_burst_then_returns_retry_delay() {
-        let (mut quotas, at) = (Quotas::<QuotaKey>::default(), |ms| Instant(0).plus_ms(ms));
-        let (key, quota) = (QuotaKey::Producer(ConnId(1)), Quota { messages: 10, bytes: 1000 });
+        let mut quotas = Quotas::<QuotaKey>::default();
+        let at = |ms| Instant(0).plus_ms(ms);
+        let key = QuotaKey::Producer(ConnId(1));
+        let quota = Quota { messages: 10, bytes: 1000 };
         for _ in 0..11 {
             quotas.check(at(0), key).expect("within the burst allowance");
             quotas.charge(at(0), key, quota, 1, 10);

@@ -134,7 +134,8 @@ impl Readers {
     pub fn add(&mut self, (group, topic): (&str, &str), text: &str, filter: Filter, is_shared: bool) -> bool {
         self.last_id += 1;
         let selector = Arc::new(Selector { id: self.last_id, expression: text.into(), filter });
-        let (active_until, absent_since) = (Instant(0), None);
+        let active_until = Instant(0);
+        let absent_since = None;
         let reader = Reader {
             selector,
             is_ordered: false,
@@ -187,7 +188,8 @@ impl Readers {
             self.topics(group).filter(|topic| only.is_none_or(|only| only == *topic)).map(String::from).collect();
         for topic in topics {
             for reader in self.get_mut(group, &topic) {
-                (reader.has_member, reader.active_until) = (false, Instant(0));
+                reader.has_member = false;
+                reader.active_until = Instant(0);
             }
             self.expire(Instant(0), group, &topic);
         }

@@ -60,7 +60,8 @@ impl<S: Store> Broker<S> {
 
     /// Ends the waiting reads that a connection's new token does not grant. Lite pops check each lite topic themselves.
     pub(crate) fn end_forbidden_reads(&mut self, conn: ConnId) {
-        let (sender, access) = (self.conn_identity(conn), &self.tables.access);
+        let sender = self.conn_identity(conn);
+        let access = &self.tables.access;
         let refusal = |pull: &HeldPull| {
             let Source::Light(queue) = &pull.source else { return None };
             access.permit_topic(&sender, pull.call.code, queue, Actions::SUB).err()

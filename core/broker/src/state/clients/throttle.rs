@@ -42,7 +42,8 @@ impl<S: Store> Broker<S> {
 
     /// Charges a send to the quotas of the topic and the client.
     pub(crate) fn charge_send_quota(&mut self, now: Instant, conn: ConnId, topic: &str, messages: u64, bytes: u64) {
-        let (topic_quota, client_quota) = (self.config.topic_quota, self.config.client_quota);
+        let topic_quota = self.config.topic_quota;
+        let client_quota = self.config.client_quota;
         if topic_quota.is_unlimited() && client_quota.is_unlimited() {
             return;
         }

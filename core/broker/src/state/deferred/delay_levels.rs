@@ -100,7 +100,8 @@ impl DelayProgress {
 
     /// Returns the level and the offset of a waiting message that [`Self::count`] has not seen.
     pub fn next_uncounted(&self, queues: &ConsumeQueues) -> Option<(usize, QueueOffset)> {
-        let (topic, mut offsets) = (self.topic?, self.levels.iter().map(Level::first_uncounted).enumerate());
+        let topic = self.topic?;
+        let mut offsets = self.levels.iter().map(Level::first_uncounted).enumerate();
         offsets.find(|(index, offset)| *offset < queues.range(topic, *index as u32).end)
     }
 

@@ -143,7 +143,8 @@ impl Deferred {
     /// The loop visits several message sources in turn, such as the delay levels and the timer wheel. The next
     /// iteration starts with the source at index `first`.
     pub fn finish_iteration(&mut self, next: Option<Instant>, first: usize) {
-        (self.due, self.first_source) = (next, first);
+        self.due = next;
+        self.first_source = first;
     }
 
     /// Records whether an iteration spent its budget. Its deliveries are in the `invisible` part of the log.

@@ -128,14 +128,16 @@ impl Transactions {
     /// Restores the transaction state. The broker saves its positions in the half topic and the op topic as consumer
     /// offsets, which are read from `offsets`.
     pub fn new(queues: &ConsumeQueues, offsets: &OffsetTable) -> Self {
-        let (half, op) = (queues.topic_key(HALF_TOPIC), queues.topic_key(OP_TOPIC));
+        let half = queues.topic_key(HALF_TOPIC);
+        let op = queues.topic_key(OP_TOPIC);
         let open = |name: &str, key: Option<TopicKey>| {
             let saved = offsets.entries.iter().find(|entry| entry.group == GROUP && entry.topic == name);
             let saved = saved.and_then(|entry| entry.queues.iter().find(|(id, _)| *id == 0));
             let range = key.map_or(0..0, |key| queues.range(key, 0));
             saved.map_or(range.start, |(_, at)| (*at).max(0) as u64).clamp(range.start, range.end)..range.end
         };
-        let (open, unread) = (open(HALF_TOPIC, half), open(OP_TOPIC, op));
+        let unread = open(OP_TOPIC, op);
+        let open = open(HALF_TOPIC, half);
         Self {
             half,
             op,

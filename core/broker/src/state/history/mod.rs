@@ -229,7 +229,8 @@ impl History {
     /// Finishes an interval. Retains its sample if `is_valid` is set, and drops the samples that are an hour older.
     pub fn push(&mut self, sample: Sample, is_valid: bool) {
         self.total_added += sample.added;
-        (self.usual_age, self.saw_old_message) = (self.last_age, false);
+        self.usual_age = self.last_age;
+        self.saw_old_message = false;
         while self.samples.pop_front_if(|old| sample.at - old.at >= MAX_SAMPLES * INTERVAL_MS).is_some() {}
         if is_valid {
             self.samples.push_back(sample);

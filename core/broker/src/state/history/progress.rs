@@ -65,7 +65,8 @@ impl Progress {
         self.unchanged = None;
         let (_, group) = self.groups.get_or_insert_entry(group, || (group.into(), GroupProgress::default()));
         let (_, pair) = group.topics.get_or_insert_entry(topic, || (topic.into(), Pair::default()));
-        let (mut consumed, mut first_commits) = (0, 0);
+        let mut consumed = 0;
+        let mut first_commits = 0;
         for (id, position, min) in positions {
             match pair.positions.binary_search_by_key(id, |(id, _)| *id) {
                 Ok(at) => consumed += position.saturating_sub(pair.positions[at].1.max(*min)),
@@ -115,9 +116,12 @@ impl Progress {
         if let Some(summary) = &self.unchanged {
             return summary.clone();
         }
-        let (mut top, mut total_lag, mut is_idle) = (TopList::default(), 0, true);
+        let mut top = TopList::default();
+        let mut total_lag = 0;
+        let mut is_idle = true;
         for (name, group) in &mut self.groups {
-            let (lag, consumed) = (group.lag, core::mem::take(&mut group.consumed));
+            let lag = group.lag;
+            let consumed = core::mem::take(&mut group.consumed);
             total_lag += lag;
             is_idle &= consumed == 0;
             if lag + consumed > 0 {

@@ -133,7 +133,8 @@ impl<S: Store, A> Log<S, A> {
     /// Returns the lowest log start with which a log that ends at `end` is within the limit. The newest segment is
     /// always retained.
     pub(super) fn start_for(&self, end: LogPos, limit: u64) -> LogPos {
-        let (excess, segment) = (end.0.saturating_sub(limit), self.segment_size());
+        let excess = end.0.saturating_sub(limit);
+        let segment = self.segment_size();
         if limit == 0 || excess <= self.start().0 {
             return self.start();
         }
@@ -167,7 +168,8 @@ impl<S: Store, A> Log<S, A> {
     /// Returns the start of the segment that the waiting sends reach, and the number of bytes that must be freed before
     /// that segment can be filled within `maxLogBytes`. The number is 0 if the log is not at the limit.
     pub fn cap_shortage(&self) -> (LogPos, u64) {
-        let (wanted, segment) = (self.end().max(self.cap.wanted_end), self.segment_size());
+        let wanted = self.end().max(self.cap.wanted_end);
+        let segment = self.segment_size();
         let end = wanted.0.next_multiple_of(segment);
         let size = end.saturating_sub(self.start().0) + self.kept().disk_bytes();
         let is_short = self.start_for(wanted, self.cap.limit) > self.start();

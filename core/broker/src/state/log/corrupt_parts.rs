@@ -77,7 +77,8 @@ impl<S: Store, A> Log<S, A> {
     pub fn update_corrupt_parts(&mut self) {
         let mut found = Vec::new();
         for (part, corruption) in self.queues.kept.corrupt.iter_mut().filter(|(_, state)| !state.is_reported) {
-            (corruption.is_reported, corruption.is_skipped) = (true, !self.repairs.has_replicas);
+            corruption.is_reported = true;
+            corruption.is_skipped = !self.repairs.has_replicas;
             found.push(*part);
         }
         for part in found {

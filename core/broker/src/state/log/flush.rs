@@ -155,7 +155,8 @@ impl<S: Store, A> Log<S, A> {
     /// flushed and their ConsumeQueue entries are saved. Returns `None` if the light index does not cover exactly those
     /// messages; it is sealed early only when a checkpoint is due.
     fn snapshot(&self) -> Option<Checkpoint> {
-        let (timestamp, visible) = (self.last_dispatched_at.0, self.visible());
+        let timestamp = self.last_dispatched_at.0;
+        let visible = self.visible();
         self.light.is_sealed().then(|| Checkpoint {
             log_time_ms: timestamp,
             queues_time_ms: timestamp,
@@ -213,7 +214,8 @@ impl<S: Store, A> Log<S, A> {
         }
         let runs = self.queues.poll_save();
         let flush = checkpoint.is_some();
-        (self.flush.writing_units, self.flush.next_checkpoint) = (true, checkpoint);
+        self.flush.writing_units = true;
+        self.flush.next_checkpoint = checkpoint;
         self.flush.units_due = None;
         Some(StoreRequest::WriteUnits { runs, light: self.light.poll_save(), flush })
     }
@@ -241,7 +243,8 @@ impl<S: Store, A> Log<S, A> {
 
     pub(super) fn finish_checkpoint(&mut self, now: Now, succeeded: bool) {
         if let Some(checkpoint) = self.flush.writing_checkpoint.take().filter(|_| succeeded) {
-            (self.flush.checkpointed, self.flush.is_missing) = (checkpoint.queues, false);
+            self.flush.checkpointed = checkpoint.queues;
+            self.flush.is_missing = false;
             self.light.on_checkpoint(checkpoint.light);
             self.on_checkpoint_written(now, true);
         } else {
@@ -267,7 +270,8 @@ impl<S: Store, A> Log<S, A> {
     /// Requests a checkpoint whenever a new segment has become visible. Only segments that a checkpoint covers can be
     /// deleted, and a disk that held messages have filled may have no space left for a checkpoint.
     pub fn checkpoint_each_segment(&mut self, now: Now) {
-        let (visible, segment) = (self.visible(), self.segment_size());
+        let visible = self.visible();
+        let segment = self.segment_size();
         let newest = LogPos(visible.0.saturating_sub(1) / segment * segment);
         if newest > self.flush.last_segment && newest >= self.flush.checkpointed {
             self.request_flush(visible);

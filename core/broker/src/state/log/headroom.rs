@@ -33,7 +33,9 @@ impl<S: Store, A> Log<S, A> {
     /// Records that a producer has appended `len` bytes, and requests a deletion if the log will soon be full.
     #[inline]
     pub fn keep_headroom(&mut self, now: Instant, len: u64) {
-        let (limit, start, segment) = (self.cap.limit, self.start(), self.segment_size());
+        let limit = self.cap.limit;
+        let start = self.start();
+        let segment = self.segment_size();
         if limit == 0 || start.0 == 0 {
             return;
         }
@@ -46,7 +48,8 @@ impl<S: Store, A> Log<S, A> {
         let Headroom { bytes, requested_at, .. } = *headroom;
         let wanted = self.start_for(self.end().plus(bytes), limit);
         if wanted > start && requested_at != start {
-            (self.cap.headroom.wanted_start, self.cap.headroom.requested_at) = (wanted, start);
+            self.cap.headroom.wanted_start = wanted;
+            self.cap.headroom.requested_at = start;
         }
     }
 

@@ -61,7 +61,8 @@ impl IndexState {
     /// Drops the message keys that are buffered in memory for the key index. The next index update reads those keys
     /// from the log instead.
     pub fn clear_keys(&mut self) {
-        (self.pending_keys, self.from) = (Vec::new(), None);
+        self.pending_keys = Vec::new();
+        self.from = None;
     }
 
     /// Removes and returns the buffered index keys of the messages before log position `target`.

@@ -141,7 +141,8 @@ impl<S: Store, A> Log<S, A> {
     ) -> Result<QueueOffset, CacheMiss> {
         let range = self.kept_light_range(name).filter(|(_, end)| from < *end);
         let Some((min, end)) = range else { return self.light.read(name, from, max, out) };
-        let (before, kept_from) = (out.len(), from.max(min));
+        let before = out.len();
+        let kept_from = from.max(min);
         let kept = self.kept().entries(name, kept_from)?.into_iter().flatten();
         let kept = kept.take(max.min((end - kept_from) as usize).max(1));
         out.extend(kept.take_while(|entry| entry.unit.at < self.start()));

@@ -273,8 +273,12 @@ impl<S: Store, A> Log<S, A> {
     ) -> Result<AppendResult, AppendError> {
         self.check_appendable(len)?;
         let first = self.queues.next_offset(topic, queue_id);
-        let (mut next, prefix) = (first, self.queues.key_prefix(topic));
-        let (store, entries, index, light) = (&self.store, &mut self.entries, &mut self.index, &mut self.light);
+        let mut next = first;
+        let prefix = self.queues.key_prefix(topic);
+        let store = &self.store;
+        let entries = &mut self.entries;
+        let index = &mut self.index;
+        let light = &mut self.light;
         let dedup = &mut self.dedup;
         let at = self.commit_log.append(
             len,
@@ -282,7 +286,8 @@ impl<S: Store, A> Log<S, A> {
             |at, out| {
                 let start = out.len();
                 for (record, tags, props) in records {
-                    let (len_before, position) = (out.len(), at.plus((out.len() - start) as u64));
+                    let len_before = out.len();
+                    let position = at.plus((out.len() - start) as u64);
                     record.queue_offset = next;
                     record.write(position, out);
                     index.on_append(position, prefix, record, props);

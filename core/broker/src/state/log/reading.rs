@@ -33,7 +33,8 @@ impl<S: Store, A> Log<S, A> {
         if self.is_repairable(at, len) {
             return missing;
         }
-        let (mut records, mut bytes) = (alloc::vec![(at, len)], len);
+        let mut records = alloc::vec![(at, len)];
+        let mut bytes = len;
         for unit in next.filter(|unit| unit.at > at && unit.size > 0) {
             bytes += unit.size as usize;
             if bytes > READ_AHEAD_BYTES || records.len() == READ_AHEAD_RECORDS {
@@ -53,7 +54,8 @@ impl<S: Store, A> Log<S, A> {
     /// Returns the start of the last record if it is known, and otherwise the start of the last segment. Returns `None`
     /// if the log is empty.
     pub fn last_record(&self) -> Option<LogPos> {
-        let (start, end) = (self.start(), self.end());
+        let start = self.start();
+        let end = self.end();
         let segment = self.segment_size();
         let segment_start = |at: u64| LogPos(at - at % segment).max(start);
         (start < end).then(|| self.last.filter(|last| *last < end).unwrap_or_else(|| segment_start(end.0 - 1)))
@@ -136,7 +138,8 @@ impl<S: Store, A> Log<S, A> {
         probes: &mut OrdMap<QueueOffset, Option<Unix>>,
     ) -> Result<i64, CacheMiss> {
         let OffsetRange { min, max } = self.queues.bounds(topic, queue_id);
-        let (mut low, mut high) = (min, max);
+        let mut low = min;
+        let mut high = max;
         while low < high {
             let middle = low + (high - low) / 2;
             if !probes.contains_key(&middle) {

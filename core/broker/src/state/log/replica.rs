@@ -48,7 +48,8 @@ impl<S: Store, A> Log<S, A> {
         self.index.clear_keys();
         let mut i = 0;
         while i < bytes.len() {
-            let (at, segment) = (self.end(), self.commit_log.segment());
+            let at = self.end();
+            let segment = self.commit_log.segment();
             let record = match probe(&bytes[i..], at, segment - at.0 % segment) {
                 Probe::Record(record) => record,
                 Probe::Filler => {
@@ -61,7 +62,8 @@ impl<S: Store, A> Log<S, A> {
                 Probe::NeedMore(_) => break,
                 Probe::Invalid => return Err(ReplicaAppendError::Diverged),
             };
-            let (size, raw) = (record.size(), &bytes[i..i + record.size()]);
+            let size = record.size();
+            let raw = &bytes[i..i + record.size()];
             self.commit_log
                 .append(size, |end| self.store.capacity(end), |_, out| out.extend_from_slice(raw))
                 .map_err(|capacity| self.replica_append_error(size, capacity))?;
@@ -131,7 +133,8 @@ impl<S: Store, A> Log<S, A> {
     /// which the two match, and whether this log has a different record at that position. All local writes must have
     /// completed.
     pub fn compare(&self, at: LogPos, remote: &[u8]) -> Result<(LogPos, bool), CacheMiss> {
-        let (mut next, segment) = (at, self.commit_log.segment());
+        let mut next = at;
+        let segment = self.commit_log.segment();
         while next < self.end() {
             let rest = segment - next.0 % segment;
             let remote = remote.get((next.0 - at.0) as usize..).unwrap_or_default();
@@ -189,7 +192,8 @@ impl<S: Store, A> Log<S, A> {
         self.deliveries.retain(|(end, _)| *end <= to);
         // Drop the corrupt ranges in the truncated part, because intact records may later be written there.
         self.corrupt_ranges.retain(|range| range.at < to);
-        (self.replicated, self.committed) = (self.replicated.min(to), self.committed.min(to));
+        self.replicated = self.replicated.min(to);
+        self.committed = self.committed.min(to);
         let retained = self.entries.partition_point(|entry| entry.unit.at < to);
         for entry in self.entries.split_off(retained).into_iter().rev() {
             let offset = if entry.unit.tags == START_TAG { 0 } else { entry.offset };

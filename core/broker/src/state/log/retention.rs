@@ -243,7 +243,9 @@ impl<S: Store, A> Log<S, A> {
             retention.next_reclaim_at = now.mono.plus_ms(config.retention.interval);
         }
         if can_delete && retention.next_reclaim_at <= now.mono {
-            (retention.reclaiming, retention.out_of_space, retention.due) = (true, true, now.mono);
+            retention.reclaiming = true;
+            retention.out_of_space = true;
+            retention.due = now.mono;
         } else if !core::mem::replace(&mut retention.exhausted, true) {
             self.events.push_back(ServerEvent::DiskFull { used: 100 });
         }
@@ -262,12 +264,14 @@ impl<S: Store, A> Log<S, A> {
 
     /// Deletes expired segments now, regardless of `deleteWhen`.
     pub fn delete_expired(&mut self, now: Instant) {
-        (self.retention.manual_runs, self.retention.due) = (MANUAL_RUNS, now);
+        self.retention.manual_runs = MANUAL_RUNS;
+        self.retention.due = now;
     }
 
     /// Runs retention as soon as the current run has ended, because it can now delete more.
     pub fn rerun_retention(&mut self) {
-        (self.retention.must_rerun, self.retention.next_reclaim_at) = (true, Instant(0));
+        self.retention.must_rerun = true;
+        self.retention.next_reclaim_at = Instant(0);
         self.restart_wait();
     }
 
@@ -384,10 +388,12 @@ impl<S: Store, A> Log<S, A> {
         if expected != load_id {
             return;
         }
-        let (policy, end) = (&config.retention, self.end());
+        let policy = &config.retention;
+        let end = self.end();
         let retention = &mut self.retention;
         retention.op = RetentionOp::None;
-        (retention.measured_at, retention.due) = (now.mono, now.mono.plus_ms(policy.interval));
+        retention.measured_at = now.mono;
+        retention.due = now.mono.plus_ms(policy.interval);
         retention.space = space;
         retention.is_usage_low = !policy.exceeds_max_used(usage.log) && !policy.exceeds_max_used(usage.queues);
         let input = RetentionInput {
@@ -436,7 +442,9 @@ impl<S: Store, A> Log<S, A> {
             excess = excess.max(config.retention.excess(input)).max(input.segment.min(MIN_FREED_BYTES));
             // This position deletes no segment, but asks for the space of kept records.
             if !self.kept().is_empty() && decision.new_start == input.start {
-                (needed, for_disk, disk_reason) = (input.start.plus(1), input.start.plus(1), Reason::Forced);
+                needed = input.start.plus(1);
+                for_disk = input.start.plus(1);
+                disk_reason = Reason::Forced;
             }
         }
         // A hold has let sends use up the preallocated space, and one segment may be too little to replace it. A failed
@@ -451,7 +459,8 @@ impl<S: Store, A> Log<S, A> {
         let needed_to_append = if input.out_of_space || self.retention.exhausted { needed } else { input.start };
         let mut needed_to_send = if self.retention.full { needed } else { needed_to_append };
         if let Some(start) = self.plan_for_quota() {
-            (needed_to_send, disk_reason) = (needed_to_send.max(start), Reason::Forced);
+            needed_to_send = needed_to_send.max(start);
+            disk_reason = Reason::Forced;
         }
         for_disk = for_disk.max(needed_to_send);
         let for_cap = self.plan_for_cap(now);
@@ -490,7 +499,9 @@ impl<S: Store, A> Log<S, A> {
     /// Ends the planned deletion by deleting the segments below `new_start`. `is_held` is whether a claim prevents a
     /// deletion that is needed to accept sends.
     pub fn delete_planned(&mut self, now: Now, new_start: LogPos, reason: Reason, is_held: bool) {
-        (self.retention.op, self.retention.awaiting_checkpoint, self.cap.is_held) = (RetentionOp::None, None, is_held);
+        self.retention.op = RetentionOp::None;
+        self.retention.awaiting_checkpoint = None;
+        self.cap.is_held = is_held;
         self.delete_segments(now, new_start, reason);
         self.retry_preallocation_if_idle();
     }

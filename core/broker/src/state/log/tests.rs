@@ -20,7 +20,8 @@ struct TestLog {
 
 impl TestLog {
     fn new(flush: FlushMode) -> Self {
-        let (config, now) = (BrokerConfig { flush, ..BrokerConfig::default() }, Now::default());
+        let config = BrokerConfig { flush, ..BrokerConfig::default() };
+        let now = Now::default();
         let log = Log::new(&config, MemoryStore::new(1 << 30), RecoveredStore::empty(SEGMENT, true), now);
         Self { log, config, now }
     }
@@ -29,9 +30,10 @@ impl TestLog {
     fn append(&mut self, queue_id: u32, body: &[u8]) -> LogPos {
         let record = sample(LogPos(0), "T", queue_id as i32, 0, body);
         let (record, _) = skylark_core::record::Record::parse(&record).expect("the record is valid");
-        let (new_record, props) =
-            (NewRecord::from_record(&record, record.properties), SystemProperties::parse(record.properties));
-        let (topic, len) = (self.log.topic("T"), new_record.size().expect("the record size is valid"));
+        let new_record = NewRecord::from_record(&record, record.properties);
+        let props = SystemProperties::parse(record.properties);
+        let topic = self.log.topic("T");
+        let len = new_record.size().expect("the record size is valid");
         self.log.append((topic, queue_id), &mut [(new_record, 7, &props)], len).expect("the log has space").end
     }
 
@@ -66,7 +68,8 @@ impl TestLog {
 
     /// Returns the log's bytes from `from` to the end of that segment, as a replica receives them.
     fn bytes(&self, from: LogPos) -> Vec<u8> {
-        let (mut out, mut at) = (Vec::new(), from);
+        let mut out = Vec::new();
+        let mut at = from;
         while at < self.log.end() {
             let ReadResult::Ready(header) = self.log.read(at, 8) else { panic!("no record header at {at:?}") };
             let size = u32::from_be_bytes(*header.first_chunk().expect("8 bytes"));
@@ -90,7 +93,8 @@ impl TestLog {
 
 #[test]
 fn preallocation_grows_with_log_size_and_less_with_sync_flush() {
-    let (now, segment) = (Now::default(), 1 << 30);
+    let now = Now::default();
+    let segment = 1 << 30;
     let unflushed = [(0, 8), (16, 8), (64, 32), (512, 128), (8000, 128)].map(|case| (FlushMode::Async, case));
     let flushed = [(64, 8), (512, 64), (8000, 128)].map(|case| (FlushMode::Sync, case));
     for (flush, (log_size, ahead)) in unflushed.into_iter().chain(flushed) {
@@ -166,7 +170,8 @@ fn each_ack_waits_for_its_own_watermarks_or_deadline() {
 
 #[test]
 fn replica_dispatches_committed_data_and_truncates_diverged_tail() {
-    let (mut master, mut slave) = (TestLog::new(FlushMode::Async), TestLog::new(FlushMode::Async));
+    let mut master = TestLog::new(FlushMode::Async);
+    let mut slave = TestLog::new(FlushMode::Async);
     slave.log.set_visibility(WatermarkSet::WRITTEN.with(Watermark::Committed));
     for n in 0..40 {
         master.append(n % 3, &[n as u8; 200]);
@@ -174,7 +179,8 @@ fn replica_dispatches_committed_data_and_truncates_diverged_tail() {
     master.run(None);
     assert!(master.log.end().0 > 2 * SEGMENT, "the log spans several segments");
     while slave.log.end() < master.log.end() {
-        let (from, bytes) = (slave.log.end(), master.bytes(slave.log.end()));
+        let from = slave.log.end();
+        let bytes = master.bytes(slave.log.end());
         // Split the data into chunks that end mid-record, as a network would.
         for chunk_end in [bytes.len() / 3, bytes.len()] {
             let appended = (slave.log.end().0 - from.0).min(bytes.len() as u64) as usize;
@@ -196,7 +202,8 @@ fn replica_dispatches_committed_data_and_truncates_diverged_tail() {
     assert_eq!([0, 1, 2].map(|id| slave.bounds(id)), [0, 1, 2].map(|id| master.bounds(id)));
 
     // Append different messages to the two logs so that they diverge, as can happen after a leader election.
-    let (slave_end, master_end) = (slave.append(0, b"mine"), master.append(1, b"the other's"));
+    let slave_end = slave.append(0, b"mine");
+    let master_end = master.append(1, b"the other's");
     slave.append(2, b"mine too");
     slave.log.enqueue_ack(WatermarkSet::WRITTEN.with(Watermark::Committed), slave_end, Instant(u64::MAX), 1);
     slave.run(None);

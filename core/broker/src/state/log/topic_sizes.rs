@@ -160,7 +160,8 @@ impl TopicSizes {
         self.total = Span::default();
         for span in &mut self.spans {
             let retained = span.log.start.max(log.start)..span.log.end.min(log.end.next_multiple_of(self.segment));
-            let (part, total) = (u128::from(retained.end - retained.start), u128::from(span.log.end - span.log.start));
+            let part = u128::from(retained.end - retained.start);
+            let total = u128::from(span.log.end - span.log.start);
             if part < total {
                 span.bytes.iter_mut().for_each(|bytes| *bytes = (u128::from(*bytes) * part / total) as u64);
                 span.log = retained;
@@ -212,7 +213,9 @@ impl<S: Store, A> Log<S, A> {
 
     /// Returns whether the sizes are still unknown, and makes their scan continue without its pause.
     pub fn is_counting_sizes(&mut self) -> bool {
-        (self.sizes.enabled, self.sizes.is_urgent, self.sizes.due) = (true, true, Instant(0));
+        self.sizes.enabled = true;
+        self.sizes.is_urgent = true;
+        self.sizes.due = Instant(0);
         self.topic_size(TopicKey(0)).is_none()
     }
 
@@ -242,9 +245,11 @@ impl<S: Store, A> Log<S, A> {
             let from = range.start.max(self.queues.logged_range(topic, queue_id).start);
             let in_memory_from = self.queues.first_recent(topic, queue_id).min(range.end);
             if from < in_memory_from {
-                (self.sizes.loading, self.sizes.counting) = (true, Some(topic));
+                self.sizes.loading = true;
+                self.sizes.counting = Some(topic);
                 self.sizes.due = now.plus_ms(if self.sizes.is_urgent { 0 } else { SCAN_INTERVAL_MS });
-                let (name, count) = (self.queues.topic_name(topic).into(), (in_memory_from - from).min(BATCH));
+                let name = self.queues.topic_name(topic).into();
+                let count = (in_memory_from - from).min(BATCH);
                 if let Some(QueueRange { range, .. }) = self.sizes.unscanned.last_mut() {
                     range.start = from + count;
                 }
@@ -286,7 +291,8 @@ mod tests {
     fn topic_sizes_shrink_when_segments_are_deleted() {
         let mut sizes = TopicSizes::new(SEGMENT, &ConsumeQueues::new(false));
         let total = |sizes: &TopicSizes, topic| sizes.spans.iter().map(|span| span.bytes_of(topic)).sum::<u64>();
-        let (a, b) = (TopicKey(0), TopicKey(1));
+        let a = TopicKey(0);
+        let b = TopicKey(1);
         for n in (0..100).rev().map(|n| n * 100) {
             let topic = if n < 5 * SEGMENT { a } else { b };
             sizes.add(topic, CqUnit { at: LogPos(n), size: 100, tags: 0 });

@@ -128,7 +128,8 @@ impl<S: Store, A> Log<S, A> {
     /// # Panics
     /// Unless the log's positions are in order.
     pub fn assert_invariants(&self) {
-        let (flushed, written) = (self.commit_log.flushed(), self.commit_log.written());
+        let flushed = self.commit_log.flushed();
+        let written = self.commit_log.written();
         let positions = [self.start(), self.released(), written, self.end()];
         assert!(positions.is_sorted(), "start, released, written and end are {positions:?}");
         assert!(flushed <= written, "flushed {flushed:?}, written {written:?}");

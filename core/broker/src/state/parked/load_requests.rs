@@ -49,7 +49,8 @@ impl<S: Store> Broker<S> {
         {
             return;
         }
-        let (request, deadline) = (self.parked.loads.start(missing, parked), self.now.mono.plus_ms(REPAIR_TIMEOUT_MS));
+        let request = self.parked.loads.start(missing, parked);
+        let deadline = self.now.mono.plus_ms(REPAIR_TIMEOUT_MS);
         self.out.extend(request.and_then(|request| self.log.delay_for_repair(request, deadline)).map(Output::Store));
     }
 

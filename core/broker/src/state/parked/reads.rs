@@ -35,7 +35,8 @@ pub struct ParkedReads<T: Read> {
 
 impl<T: Read> Default for ParkedReads<T> {
     fn default() -> Self {
-        let (reads, by_key) = (OrdMap::new(), OrdMap::new());
+        let reads = OrdMap::new();
+        let by_key = OrdMap::new();
         Self { next_id: 0, reads, by_key, by_conn: OrdSet::new(), deadlines: OrdSet::new() }
     }
 }

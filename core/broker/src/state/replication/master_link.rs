@@ -134,7 +134,8 @@ impl LogStream {
         if !due {
             return None;
         }
-        (self.reported, self.last_report_at) = (self.reported.max(acked), now);
+        self.reported = self.reported.max(acked);
+        self.last_report_at = now;
         Some(self.reported)
     }
 
@@ -257,7 +258,9 @@ impl MasterLink {
     /// Resets the connection for requests to the master, and abandons any metadata synchronization in progress. Returns
     /// the connection to close, if any.
     pub fn disconnect(&mut self, now: Instant) -> Option<ConnId> {
-        (self.pending, self.tables_valid_at, self.needs_topic_scan) = (None, None, true);
+        self.pending = None;
+        self.tables_valid_at = None;
+        self.needs_topic_scan = true;
         self.tables.clear();
         self.serves_parts = None;
         match core::mem::replace(&mut self.state, LinkState::Down(now.plus_ms(RETRY_MS))) {

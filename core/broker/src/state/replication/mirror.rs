@@ -72,7 +72,9 @@ impl Mirror {
                 Ok(true) => {}
                 Ok(false) => return None,
                 Err(_) => {
-                    (self.round, self.is_stale, self.requested_at) = (None, true, Some(now));
+                    self.round = None;
+                    self.is_stale = true;
+                    self.requested_at = Some(now);
                     return None;
                 }
             }
@@ -93,7 +95,8 @@ impl Mirror {
                     return None;
                 }
                 None if round.replaced.is_empty() => {
-                    (self.start, self.round) = (round.start, None);
+                    self.start = round.start;
+                    self.round = None;
                     return None;
                 }
                 None => round.replaced.drain(..).for_each(|id| log.remove_part(id)),
@@ -107,7 +110,9 @@ impl Mirror {
         let Some(requested_at) = self.requested_at else { return };
         match (response, &self.round) {
             (Transfer::Parts { start, is_keeping, digest, parts }, None) => {
-                (self.is_source_keeping, self.is_stale, self.requested_at) = (*is_keeping, false, None);
+                self.is_source_keeping = *is_keeping;
+                self.is_stale = false;
+                self.requested_at = None;
                 // A source that has deleted less has some of this replica's kept records only in its log.
                 if *digest == log.kept().digest() {
                     self.round = Some(Round { start: *start, missing: Vec::new(), replaced: Vec::new() });
@@ -121,7 +126,8 @@ impl Mirror {
                 self.requested_at = None;
                 self.download.on_chunk(bytes, now.ms_since(requested_at));
                 if bytes.is_empty() {
-                    (self.round, self.is_stale) = (None, true);
+                    self.round = None;
+                    self.is_stale = true;
                 }
             }
             _ => {}
@@ -149,6 +155,7 @@ impl Mirror {
             log.remove_part(id);
         }
         self.download.received.clear();
-        (self.start, self.round) = (self.start.min(start), Some(Round { start, missing, replaced }));
+        self.start = self.start.min(start);
+        self.round = Some(Round { start, missing, replaced });
     }
 }

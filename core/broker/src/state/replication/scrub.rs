@@ -27,12 +27,14 @@ impl Scrub {
     pub fn step(&mut self, now: Now, kept: &Kept) -> Vec<PartId> {
         let next_pass = self.next_pass.get_or_insert(now.mono.plus_ms(INITIAL_DELAY_MS));
         if self.remaining == 0 && *next_pass <= now.mono && !kept.is_empty() {
-            (*next_pass, self.remaining) = (now.mono.plus_ms(PASS_INTERVAL_MS), kept.part_count());
+            *next_pass = now.mono.plus_ms(PASS_INTERVAL_MS);
+            self.remaining = kept.part_count();
             // The clock selects the first part, so that a broker that restarts often does not always verify the same ones.
             let first = now.wall.0.unsigned_abs() % self.remaining as u64;
             self.cursor = self.cursor.or_else(|| kept.parts().nth(first as usize).map(|part| part.id));
         }
-        let (mut parts, mut bytes) = (Vec::new(), 0);
+        let mut parts = Vec::new();
+        let mut bytes = 0;
         while self.remaining > 0 && bytes < STEP_BYTES {
             self.remaining -= 1;
             self.cursor = kept.next_part(self.cursor.unwrap_or_default());

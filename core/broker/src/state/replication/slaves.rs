@@ -88,7 +88,8 @@ impl Slave {
 
     /// Records that `len` bytes were sent. A heartbeat has length 0.
     pub fn on_sent(&mut self, now: Instant, len: usize) {
-        (self.next, self.last_sent_at) = (self.next.plus(len as u64), now);
+        self.next = self.next.plus(len as u64);
+        self.last_sent_at = now;
     }
 }
 
@@ -216,7 +217,8 @@ mod tests {
 
     #[test]
     fn slow_slave_receives_at_most_one_window_sec_10() {
-        let (mut slave, now) = (slave(0), Instant(0));
+        let mut slave = slave(0);
+        let now = Instant(0);
         while let Some(len) = slave.next_chunk_len(now, END, SEGMENT, false) {
             slave.on_sent(now, len);
         }
@@ -228,7 +230,8 @@ mod tests {
 
     #[test]
     fn small_chunks_linger_unless_urgent_and_stop_at_segment_end() {
-        let (mut slave, now) = (slave(90), Instant(0));
+        let mut slave = slave(90);
+        let now = Instant(0);
         let later = now.plus_ms(LINGER_MS);
         assert_eq!(slave.next_chunk_len(now, LogPos(130), 100, false), None);
         assert_eq!(slave.next_chunk_len(now, LogPos(130), 100, true), Some(10));

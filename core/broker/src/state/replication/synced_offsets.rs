@@ -26,9 +26,11 @@ impl SyncedOffsets {
         if was_reset || local.entries == self.table.entries {
             return Vec::new();
         }
-        let (synced, master) = (by_queue(&self.table), by_queue(master));
+        let synced = by_queue(&self.table);
+        let master = by_queue(master);
         let is_missing = |(queue, offset): &(QueueKey<'_>, i64)| {
-            let (synced, master) = (synced.get(queue), master.get(queue));
+            let synced = synced.get(queue);
+            let master = master.get(queue);
             // An offset that is gone was deleted with its group or topic. One that has moved backward was reset, unless
             // the master counts resets: that master was killed before it had saved the offset.
             let was_changed = master < synced && (master.is_none() || !counts_resets);

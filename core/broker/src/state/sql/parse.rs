@@ -190,7 +190,8 @@ impl Parser<'_> {
     }
 
     fn equality(&mut self) -> Result<Expr, ParseError> {
-        let (mut left, mut chained) = (self.comparison()?, 0);
+        let mut left = self.comparison()?;
+        let mut chained = 0;
         loop {
             left = if self.eat_symbol("=")? {
                 let right = self.comparison()?;

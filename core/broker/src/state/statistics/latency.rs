@@ -34,7 +34,8 @@ pub struct LatencyHistogram {
 impl LatencyHistogram {
     /// Records a latency of `us` microseconds.
     pub fn add(&mut self, us: u64) {
-        let (counts, at) = (&mut self.minutes[0], bucket_of(us.div_ceil(10)));
+        let counts = &mut self.minutes[0];
+        let at = bucket_of(us.div_ceil(10));
         if counts.len() <= at {
             counts.resize(at + 1, 0);
         }
@@ -55,7 +56,8 @@ impl LatencyHistogram {
     /// Returns the latency at the given quantile, expressed in thousandths (990 is p99).
     pub fn quantile(&self, per_mille: u64) -> TensOfMicros {
         let total: u64 = self.counts().map(|(_, count)| count).sum();
-        let (mut seen, rank) = (0, (total * per_mille).div_ceil(1000));
+        let mut seen = 0;
+        let rank = (total * per_mille).div_ceil(1000);
         let mut counts = self.counts().skip_while(|(_, count)| {
             seen += count;
             seen < rank
@@ -89,7 +91,8 @@ impl LatencyHistogram {
 fn bucket_of(mut duration: TensOfMicros) -> usize {
     let mut digits = 0;
     while duration >= 100 {
-        (duration, digits) = (duration.div_ceil(10), digits + 1);
+        duration = duration.div_ceil(10);
+        digits += 1;
     }
     90 * digits + duration as usize
 }

@@ -416,7 +416,8 @@ impl Statistics {
     }
 
     fn window(&self, counter: &WindowedCounter, window: usize, samples: usize, now: Unix) -> Window {
-        let (times, history) = (&self.times[window], &counter.samples[window]);
+        let times = &self.times[window];
+        let history = &counter.samples[window];
         let sample_count = times.len().min(samples);
         let from = times.get(times.len() - sample_count).map_or(now, |at| *at);
         // A counter is not sampled before its first message, so a missing sample stands for zero.

@@ -65,7 +65,8 @@ impl OutcomeWindow {
 
     /// Returns the recent deliveries and failures, as of the interval `now`.
     fn recent(&self, now: u64, activity: &GroupActivity) -> (u64, u64) {
-        let (mut deliveries, mut failures) = (0, 0);
+        let mut deliveries = 0;
+        let mut failures = 0;
         for interval in &self.intervals {
             let age = now - interval.number;
             if age >= RECENT_INTERVALS && (deliveries >= MIN_DELIVERIES || failures >= MIN_FAILURES)
@@ -73,7 +74,8 @@ impl OutcomeWindow {
             {
                 break;
             }
-            (deliveries, failures) = (deliveries + interval.deliveries, failures + interval.failures);
+            deliveries += interval.deliveries;
+            failures += interval.failures;
         }
         // A consumer that retries by itself fails more often than the broker delivers.
         (deliveries.max(failures), failures)

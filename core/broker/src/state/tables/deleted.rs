@@ -46,7 +46,8 @@ impl DeletedTopics {
         log: Range<LogPos>,
         exists: &OrdSet<&str>,
     ) -> (Self, bool) {
-        let (mut topics, mut changed) = (OrdMap::new(), false);
+        let mut topics = OrdMap::new();
+        let mut changed = false;
         for entry in saved.entries {
             let mut min_offsets: MinOffsets = entry.queues.into_iter().collect();
             if is_obsolete(queues, log.start, &entry.topic, exists.contains(&*entry.topic), &min_offsets) {

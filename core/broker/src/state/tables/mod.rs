@@ -71,7 +71,8 @@ impl Tables {
 
     /// Creates the user of `initAuthenticationUser` if it is missing, unless the catalog knows of its deletion.
     pub fn add_initial_user(&mut self, broker: &str) {
-        let (catalog, lockouts) = (&self.catalog, &self.holder.lockouts);
+        let catalog = &self.catalog;
+        let lockouts = &self.holder.lockouts;
         let is_deleted = |name: &str| {
             lockouts.iter().any(|(user, _)| user == name)
                 || catalog.get(Kind::User, name).is_some_and(|row| {

@@ -42,10 +42,12 @@ impl RecentTopics {
 
     pub fn on_submitted(&mut self, table: Table, topics: &Topics, writer: &mut TableWriter) {
         if table == Table::Topics {
-            (self.submitted, self.rows) = (topics.version().counter, 0);
+            self.submitted = topics.version().counter;
+            self.rows = 0;
         } else if table == Table::RecentTopics {
             let rows = topics.changed_since(self.base.unwrap_or(i64::MIN)).count();
-            (self.is_used, self.rows) = (rows > 0, self.rows + rows);
+            self.is_used = rows > 0;
+            self.rows += rows;
             if self.rows >= topics.len() {
                 writer.save_now(&[Table::Topics]);
             }

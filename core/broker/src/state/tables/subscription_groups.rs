@@ -64,7 +64,8 @@ impl SubscriptionGroups {
             SYSTEM_GROUPS.iter().map(|name| ((*name).to_owned(), GroupConfig::new(name))).collect();
         table.extend(saved.groups.into_iter().map(|group| (group.name.clone(), group)));
         let forbidden = saved.forbidden.into_iter().map(|(group, topic, mask)| ((group, topic), mask)).collect();
-        let (changes, forbidden_changes) = (ChangeSet::default(), ChangeSet::default());
+        let changes = ChangeSet::default();
+        let forbidden_changes = ChangeSet::default();
         let mut holds = Holds::default();
         table.values().for_each(|group| holds.set(&group.name, hold_of(group)));
         Self {

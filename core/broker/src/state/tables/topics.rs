@@ -267,7 +267,8 @@ impl Topics {
     /// Raises the table's version above `version`, so that NameServers see this table as a change of an earlier one.
     #[cfg(feature = "raft")]
     pub fn supersede(&mut self, wall: Unix, version: DataVersion) {
-        (self.version.counter, self.version.timestamp) = (self.version.counter.max(version.counter) + 1, wall.0);
+        self.version.counter = self.version.counter.max(version.counter) + 1;
+        self.version.timestamp = wall.0;
     }
 
     /// Returns the topics that changed after table version `version`, oldest change first.
@@ -394,7 +395,8 @@ mod tests {
 
     #[test]
     fn auto_creation_requires_inheritable_template() {
-        let (mut topics, config) = (Topics::default(), BrokerConfig::default());
+        let mut topics = Topics::default();
+        let config = BrokerConfig::default();
         topics.set(Unix(1), plain_config(AUTO_CREATE, 8, READ | WRITE | INHERIT), TopicKey(0));
         topics.set(Unix(1), plain_config("Plain", 8, READ | WRITE), TopicKey(1));
         let created = topics.auto_create_config(&config, "New", AUTO_CREATE, 4).expect("allowed");

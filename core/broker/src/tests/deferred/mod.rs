@@ -52,9 +52,11 @@ impl DerefMut for RestartableBroker {
 impl RestartableBroker {
     pub fn new() -> Self {
         let config = BrokerConfig { flush_interval: 100, ..BrokerConfig::default() };
-        let (store, recovered) = (MemoryStore::new(1 << 30), RecoveredStore::empty(1 << 20, true));
+        let store = MemoryStore::new(1 << 30);
+        let recovered = RecoveredStore::empty(1 << 20, true);
         let broker = Broker::new(config.clone(), store, recovered, SavedTables::default(), 7, testing::START);
-        let (world, (log, tables, timer)) = (World::undrained(broker), Default::default());
+        let world = World::undrained(broker);
+        let (log, tables, timer) = Default::default();
         let mut node = Self { world, config, log, flushed: 0, tables, timer, fail_timer_writes: false, peak_near: 0 };
         node.drain();
         node
@@ -131,13 +133,15 @@ impl RestartableBroker {
 
     /// Sends a timer message that is due at `T0 + at`. Its body is `at`.
     fn send_at(&mut self, at: i64) {
-        let (time, body) = ((T0 + at).to_string(), at.to_string());
+        let time = (T0 + at).to_string();
+        let body = at.to_string();
         let reply = self.send(&body, &[("TIMER_DELIVER_MS", &time)]);
         assert!(matches!(reply, Reply::Sent(_)), "{reply:?}");
     }
 
     pub fn records(&mut self, topic: &str) -> Vec<(String, i64, String)> {
-        let (mut units, broker) = (Vec::new(), &mut self.broker);
+        let mut units = Vec::new();
+        let broker = &mut self.broker;
         let Some(key) = broker.log.queues().topic_key(topic) else { return Vec::new() };
         for offset in broker.log.queues().range(key, 0) {
             while let Err(CacheMiss::Units { topic, queue_id, from, count, .. }) =
@@ -189,7 +193,8 @@ impl RestartableBroker {
         self.flushed = self.log.len();
         let mut store = MemoryStore::new(1 << 30);
         store.write(LogPos(0), self.log.clone());
-        let (segment, log) = (1 << 20, LogPos(0)..LogPos(self.log.len() as u64));
+        let segment = 1 << 20;
+        let log = LogPos(0)..LogPos(self.log.len() as u64);
         let levels = self.config.delay_levels.clone();
         let inventory = StoreInventory { segment, log, checkpoint: None, queues: vec![], light: 0..0, clean: false };
         let mut recovery = Recovery::new(inventory).expect("supported store format").with_levels(levels);
@@ -251,7 +256,8 @@ fn sent(reply: &Reply<ChunkSlice>) -> &SendResponse {
 #[test]
 fn message_after_a_corrupt_one_is_delivered() {
     for (name, crashes) in [("DELAY", 0), ("DELAY", 1), ("TIMER_DELAY_SEC", 0), ("TIMER_DELAY_SEC", 1)] {
-        let (mut node, delay) = (RestartableBroker::new(), (name, "1"));
+        let mut node = RestartableBroker::new();
+        let delay = (name, "1");
         node.send("0", &[]);
         let body_at = node.log.len() + 88;
         node.send("1000", &[delay]);

@@ -4,7 +4,8 @@ use super::*;
 
 /// Recalls the timer message that is due at `T0 + at`.
 fn recall(node: &mut RestartableBroker, at: i64) {
-    let (time, target) = ((T0 + at).to_string(), format!("T+{at}"));
+    let time = (T0 + at).to_string();
+    let target = format!("T+{at}");
     let reply = node.send("recall", &[("TIMER_DELIVER_MS", &time), ("TIMER_DEL_UNIQKEY", &target)]);
     assert!(matches!(reply, Reply::Sent(_)), "{reply:?}");
 }

@@ -49,7 +49,9 @@ impl RestartableBroker {
 
     /// Commits with a one-way request, as official clients do.
     fn commit_oneway(&mut self, Half { offset, at: position }: Half) {
-        let (outcome, from_check, transaction) = (COMMIT, false, None);
+        let outcome = COMMIT;
+        let from_check = false;
+        let transaction = None;
         let end = ProducerRequest::EndTransaction { group: "P", offset, position, outcome, from_check, transaction };
         let call = Call { oneway: true, ..Call::new(ConnId(1), 0) };
         assert_eq!(self.world.broker.handle_request(self.world.now, call, Request::Producer(end)), Admission::Accepted);
@@ -93,7 +95,8 @@ fn half_message_is_visible_only_after_commit() {
     // This test covers guarantee DEL-5.
     let mut node = RestartableBroker::new();
     node.join_producer();
-    let (a, b) = (node.send_half_with("a", &[("TAGS", "t"), ("REAL_TOPIC", "Other")]), node.send_half("b"));
+    let a = node.send_half_with("a", &[("TAGS", "t"), ("REAL_TOPIC", "Other")]);
+    let b = node.send_half("b");
     node.run(1000);
     assert!(node.bodies("T").is_empty());
     let (_, _, text) = node.records(HALF).remove(0);
@@ -125,7 +128,9 @@ fn half_message_is_visible_only_after_commit() {
 #[test]
 fn transaction_and_timer_metrics_are_per_topic() {
     let mut node = RestartableBroker::new();
-    let (a, b, _) = (node.send_half("a"), node.send_half("b"), node.send_half("c"));
+    let a = node.send_half("a");
+    let b = node.send_half("b");
+    let _ = node.send_half("c");
     node.end_transaction(a, "a", COMMIT);
     node.end_transaction(b, "b", ROLLBACK);
     for _ in 0..2 {
@@ -192,11 +197,9 @@ fn unresolved_transaction_is_checked_then_discarded() {
     node.broker.config.transaction_check_max = 3;
     node.join_producer();
     node.run(27_000);
-    let (a, b, c) = (
-        node.send_half("a"),
-        node.send_half("b"),
-        node.send_half_with("c", &[("CHECK_IMMUNITY_TIME_IN_SECONDS", "60")]),
-    );
+    let a = node.send_half("a");
+    let b = node.send_half("b");
+    let c = node.send_half_with("c", &[("CHECK_IMMUNITY_TIME_IN_SECONDS", "60")]);
     node.run(5_999);
     assert_eq!(node.take_checks(), []);
     node.run(30_000);
@@ -219,7 +222,8 @@ fn unresolved_transaction_is_checked_then_discarded() {
 
     // The broker has discarded message "a" after too many transaction checks. An operator resumes its checks, and this
     // time the producer commits it.
-    let (discarded, mut units) = (node.broker.log.queues().topic_key(DISCARDED).expect("topic exists"), vec![]);
+    let discarded = node.broker.log.queues().topic_key(DISCARDED).expect("topic exists");
+    let mut units = vec![];
     node.broker.log.queues().read(discarded, 0, 0, 1, &mut units).expect("cached");
     let id = skylark_core::record::offset_id(&node.config.host, units[0].at);
     let resume = |message| Request::Admin(Admin::ResumeCheck { topic: None, message });
@@ -249,7 +253,8 @@ fn transaction_stays_open_while_no_producer_can_be_asked() {
         node.broker.describe_transactions(&mut |key, value| found.push(format!("{key}={value}")));
         found
     };
-    let (a, b) = (node.send_half("a"), node.send_half("b"));
+    let a = node.send_half("a");
+    let b = node.send_half("b");
     node.run(2 * 3_600_000);
     assert_eq!(findings(&node), ["absentProducerGroup=P"]);
 
@@ -321,7 +326,8 @@ fn transactions_survive_shutdown_and_crash() {
 fn only_oneway_commit_is_queued_during_op_replay() {
     // This test covers guarantee DEL-5.
     let mut node = RestartableBroker::new();
-    let (a, b) = (node.send_half("a"), node.send_half("b"));
+    let a = node.send_half("a");
+    let b = node.send_half("b");
     node.end_transaction(a, "a", ROLLBACK);
     node.run(1_000);
     node.broker.deferred.transactions = Transactions::new(node.broker.log.queues(), &OffsetTable::default());
@@ -346,7 +352,8 @@ fn apache_op_records_are_replayed() {
     // record, so write one in that format. After a restart, the broker must check only the unlisted transactions.
     let text = properties::encode([("TAGS", "d")]);
     let destination = crate::state::put::Destination { topic: node.broker.internal_target(OP, 1), queue_id: 0 };
-    let (born_at, host) = (Unix(T0), node.config.host);
+    let born_at = Unix(T0);
+    let host = node.config.host;
     let record = skylark_core::record::NewRecord {
         topic: OP,
         queue_id: 0,
@@ -467,7 +474,8 @@ fn timer_message_is_recalled_by_handle() {
         "as in Java, delay-level messages have no recall handle"
     );
     let recall = |topic, handle| Request::Producer(ProducerRequest::Recall { group: Some("P"), topic, handle });
-    let (good, late) = (handle(&first), skylark_core::wire::id::base64(b"v1 T broker-a 5 K"));
+    let good = handle(&first);
+    let late = skylark_core::wire::id::base64(b"v1 T broker-a 5 K");
     let other = skylark_core::wire::id::base64(format!("v1 T broker-b {time} K").as_bytes());
     for (topic, bad) in [("T", "x"), ("T", &*late), ("T", &*other), ("SELF_TEST_TOPIC", &*good), ("None", &*good)] {
         assert!(matches!(node.request(recall(topic, bad)), Some(Reply::Refused(_))), "{topic} {bad}");

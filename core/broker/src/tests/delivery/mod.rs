@@ -396,7 +396,8 @@ fn an_offset_reset_wakes_a_suspended_receive() {
 fn a_canceled_receive_responds_at_once_and_takes_no_message() {
     for mode in Mode::ALL {
         let mut fixture = Fixture::new(mode);
-        let (canceled, other) = (fixture.poll(PUSH), fixture.poll(PUSH));
+        let canceled = fixture.poll(PUSH);
+        let other = fixture.poll(PUSH);
         for _ in 0..2 {
             fixture.world.broker.cancel_receive(canceled);
         }
@@ -426,7 +427,8 @@ fn a_dead_letter_records_its_reason() {
             for _ in 0..3 {
                 let message = &fixture.receive(SIMPLE)[0];
                 if let failure @ Some(_) = report {
-                    let (invisible_ms, suspend) = (0, false);
+                    let invisible_ms = 0;
+                    let suspend = false;
                     fixture.ok(request_about!(message, ChangeInvisible, invisible_ms, suspend, failure));
                 }
                 fixture.run(INVISIBLE_MS + REVIVE_MS);

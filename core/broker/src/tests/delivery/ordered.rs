@@ -62,7 +62,12 @@ fn a_waiting_receive_gets_a_message_from_the_retry_topic() {
     // `skylark dlq resend` sends the message back for a group that has the retry topic's name and cannot consume.
     let config = GroupConfig { consume_enable: false, ..GroupConfig::new("G_T") }.encode();
     fixture.ok(Request::Group(Group::Update { config: Body(&config) }));
-    let (position, delay_level, origin_id, origin_topic, max_reconsume_times, failure) = (0, 1, "", "T", None, None);
+    let position = 0;
+    let delay_level = 1;
+    let origin_id = "";
+    let origin_topic = "T";
+    let max_reconsume_times = None;
+    let failure = None;
     let group = "G_T";
     fixture.ok(Request::SendBack {
         position,

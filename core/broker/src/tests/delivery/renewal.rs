@@ -43,7 +43,8 @@ fn held_messages_return_when_the_session_ends() {
             let mut fixture = Fixture::new(mode);
             fixture.send("a0");
             fixture.receive(PUSH);
-            let (own, other) = (fixture.poll(PUSH), fixture.poll(SIMPLE));
+            let own = fixture.poll(PUSH);
+            let other = fixture.poll(SIMPLE);
             end(&mut fixture, PUSH);
             fixture.run(REVIVE_MS);
             assert_eq!([fixture.polled(own), fixture.polled(other)], ["", expected], "{mode:?}");

@@ -46,8 +46,10 @@ impl Fixture {
         let mut fixture = Self::new(Mode::Unordered);
         fixture.send("a0");
         fixture.join(PULL, "G", &["T", "%RETRY%G"]);
-        let (queue, max_reconsume_times) = (QueueRef { topic: "T", queue_id: 0 }, None);
-        let (group, origin_topic) = ("G", "T");
+        let queue = QueueRef { topic: "T", queue_id: 0 };
+        let max_reconsume_times = None;
+        let group = "G";
+        let origin_topic = "T";
         fixture.ok(Request::SendBack {
             position: 0,
             group,
@@ -139,7 +141,8 @@ fn a_new_group_gets_its_retry_topic_without_the_pop_retries_in_it() {
     // A remoting client names Apache's retry topic in its ack.
     let received = fixture.receive(SIMPLE);
     assert_eq!(text(&received), "a0#2");
-    let (queue, receipt) = (QueueRef { topic: "%RETRY%G_T", queue_id: 0 }, format!("0 {}", received[0].popped_at.0));
+    let queue = QueueRef { topic: "%RETRY%G_T", queue_id: 0 };
+    let receipt = format!("0 {}", received[0].popped_at.0);
     fixture.ok(Request::Pop(Pop::Ack { group: "G", queue, receipt: &receipt, offset: 0, lite: None }));
     assert_eq!(fixture.world.broker.tables.offsets.get("G", "%RETRY%%1%G_T", 0), Some(1));
 }

@@ -36,7 +36,8 @@ fn lane_can_be_opened_and_read_while_the_topic_and_the_broker_are_read_only() {
     world.open_lane("a");
     world.append_entry("a", 0, "p");
     let mut config = skylark_core::testing::topic_config("T", 4);
-    (config.perm, world.broker.config.permission) = (4, 4);
+    config.perm = 4;
+    world.broker.config.permission = 4;
     world.request(Request::UpdateTopic { config });
     assert_eq!(refusal_of(world.send_entry(FIRST, "a", 1, "q")).code, Code::NO_PERMISSION);
     assert_eq!((world.open_lane("a").end, &*world.lane("a")), (1, "0:p"));

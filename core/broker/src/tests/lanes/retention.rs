@@ -107,7 +107,9 @@ fn a_lane_survives_a_store_without_space_for_its_marker() {
 #[test]
 fn markers_do_not_cause_markers() {
     // The markers of these lanes fill more than a segment.
-    let (mut world, position, count) = (World::plain(), "p".repeat(512), 2000);
+    let mut world = World::plain();
+    let position = "p".repeat(512);
+    let count = 2000;
     for lane in (0..count).map(|n| n.to_string()) {
         world.open_lane(&lane);
         world.request(mark(&lane, 0, &position));

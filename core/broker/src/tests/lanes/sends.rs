@@ -60,8 +60,10 @@ fn a_send_at_the_wrong_end_stores_nothing_and_closes_the_lane() {
 #[test]
 fn every_refusal_closes_the_lane() {
     let mut world = World::plain();
-    let (plain, half) = (conditional("a", 0, &[]), conditional("a", 0, &[("TRAN_MSG", "true"), ("PGROUP", "P")]));
-    let (without_end, too_long) = (properties::encode([(LANE, "a")]), "x".repeat(513));
+    let plain = conditional("a", 0, &[]);
+    let half = conditional("a", 0, &[("TRAN_MSG", "true"), ("PGROUP", "P")]);
+    let without_end = properties::encode([(LANE, "a")]);
+    let too_long = "x".repeat(513);
     for (request, code) in [
         (Request::Send(message("T", &plain, b"")), Code::MESSAGE_ILLEGAL),
         (Request::Send(message("T", &half, b"x")), Code::MESSAGE_ILLEGAL),
@@ -166,7 +168,9 @@ fn no_copy_of_an_entry_enters_the_lane() {
     batch::write(&batch::BatchEntry { flag: 0, body: b"x", properties: &next }, &mut body);
     world.request(Request::Send(SendMessage { batch: true, ..message("T", "", &body) }));
     for delay_level in [1, -1] {
-        let (group, origin_id, origin_topic) = ("G", "", "T");
+        let group = "G";
+        let origin_id = "";
+        let origin_topic = "T";
         world.request(Request::Pull(pull("T", 0)));
         let send_back = Request::SendBack {
             position: 0,
@@ -206,7 +210,8 @@ fn a_read_of_large_records_returns_few_entries() {
         RecoveredStore::empty(1 << 30, false),
     );
     world.open_lane("a");
-    let (body, long) = (vec![7; 4 << 20], "x".repeat(513));
+    let body = vec![7; 4 << 20];
+    let long = "x".repeat(513);
     for end in 0..2 {
         world.request(Request::Send(message("T", &conditional("a", end, &[(BRIDGE_AT, &long)]), &body)));
     }

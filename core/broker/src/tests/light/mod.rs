@@ -80,7 +80,8 @@ impl World {
     }
 
     fn refuse_send(&mut self, pairs: &[(&str, &str)]) -> Refusal {
-        let (text, end) = (properties::encode(pairs.iter().copied()), self.broker.log.end());
+        let text = properties::encode(pairs.iter().copied());
+        let end = self.broker.log.end();
         let refusal = self.expect_refusal(Request::Send(message("T", &text, b"x")));
         assert_eq!(self.broker.log.end(), end, "a refused send stores nothing");
         refusal

@@ -43,7 +43,8 @@ fn a_message_enters_its_lite_topic_and_its_parent() {
 fn a_batch_numbers_the_messages_of_each_light_queue_in_order() {
     let mut world = World::with_topic(with_dispatch(), &[]);
     world.send_lite("ann", "a");
-    let (ann, bob) = ([(LITE_TOPIC, "ann")], [(LITE_TOPIC, "bob"), (MULTI_DISPATCH, "%LMQ%all")]);
+    let ann = [(LITE_TOPIC, "ann")];
+    let bob = [(LITE_TOPIC, "bob"), (MULTI_DISPATCH, "%LMQ%all")];
     let reply = world.send_batch("", &[("b", &bob), ("c", &ann), ("d", &[]), ("e", &bob), ("f", &ann)]);
     assert!(matches!(reply, Some(Reply::Sent(_))), "{reply:?}");
     assert_eq!(world.read(ANN, 0), "0:a 1:c 2:f");
@@ -104,7 +105,8 @@ fn dispatch_names_need_both_settings_and_are_validated() {
 fn an_ordinary_topic_with_the_prefix_keeps_working() {
     let mut world = World::plain();
     world.send_with("%LMQ%old", "x", &[]);
-    (world.broker.config.lmq, world.broker.config.multi_dispatch) = (true, true);
+    world.broker.config.lmq = true;
+    world.broker.config.multi_dispatch = true;
     world.send_with("%LMQ%old", "y", &[]);
     assert_eq!(world.read("%LMQ%old", 0), "0:x 1:y");
     assert!(world.refuse_send(&[(MULTI_DISPATCH, "%LMQ%old")]).remark.contains("a topic has that name"));
@@ -136,7 +138,10 @@ fn copies_of_a_message_enter_no_light_queue() {
     let position = world.send_with("T", "a", &[(LITE_TOPIC, "ann"), (MULTI_DISPATCH, "%LMQ%all")]);
     let received = world.stored_properties(ANN).remove(0);
     for delay_level in [1, -1] {
-        let (group, origin_id, origin_topic, max_reconsume_times) = ("G", "", "T", None);
+        let group = "G";
+        let origin_id = "";
+        let origin_topic = "T";
+        let max_reconsume_times = None;
         let back = Request::SendBack {
             position,
             group,
@@ -181,7 +186,8 @@ fn a_reply_enters_no_light_queue() {
 #[test]
 fn deferred_messages_enter_their_light_queues_on_delivery() {
     let mut node = RestartableBroker::new();
-    (node.config.lmq, node.config.multi_dispatch) = (true, true);
+    node.config.lmq = true;
+    node.config.multi_dispatch = true;
     node.restart(Shutdown::Clean);
     let send = |node: &mut RestartableBroker, body, more: &[(&str, &str)]| match node
         .send(body, &[&[(LITE_TOPIC, "ann"), (MULTI_DISPATCH, "%LMQ%all")], more].concat())
@@ -198,7 +204,10 @@ fn deferred_messages_enter_their_light_queues_on_delivery() {
     node.restart(Shutdown::Clean);
     node.run(5000);
     for ((at, offset), outcome) in halves {
-        let (offset, position, from_check, transaction) = (offset as i64, at.0 as i64, false, None);
+        let offset = offset as i64;
+        let position = at.0 as i64;
+        let from_check = false;
+        let transaction = None;
         let end = ProducerRequest::EndTransaction { group: "P", offset, position, outcome, from_check, transaction };
         assert_eq!(node.request(Request::Producer(end)), Some(Reply::Done));
     }
@@ -225,7 +234,8 @@ fn the_number_of_light_queues_is_limited() {
     for (config, setting) in [(apache, "maxLmqConsumeQueueNum"), (own, "maxLightQueues")] {
         let mut world = World::new(config);
         world.send_lite("ann", "a");
-        let (bob, cat) = ([(LITE_TOPIC, "bob")], [(LITE_TOPIC, "cat")]);
+        let bob = [(LITE_TOPIC, "bob")];
+        let cat = [(LITE_TOPIC, "cat")];
         assert!(matches!(world.send_batch("", &[("b", &bob), ("c", &cat)]), Some(Reply::Refused(_))));
         assert!(matches!(world.send_batch("", &[("b", &bob), ("c", &bob)]), Some(Reply::Sent(_))));
         for delay in ["0", "1"] {

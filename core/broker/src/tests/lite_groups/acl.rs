@@ -27,7 +27,8 @@ impl LiteWorld {
 
     fn set_policy(&mut self, user: &str, resource: &str, decision: &str) {
         let entry = format!(r#"{{"resource":"{resource}","actions":["Sub"],"decision":"{decision}"}}"#);
-        let (subject, policies) = (format!("User:{user}"), format!(r#"{{"policies":[{{"entries":[{entry}]}}]}}"#));
+        let subject = format!("User:{user}");
+        let policies = format!(r#"{{"policies":[{{"entries":[{entry}]}}]}}"#);
         let request = Auth::UpdateAcl { subject: &subject, policies: Body(policies.as_bytes()) };
         assert_eq!(self.world.request(Request::Auth(request)), Some(Reply::Done));
     }

@@ -142,7 +142,8 @@ fn pages_list_each_matching_lite_topic_once() {
         lite.world.send_lite(name, "x");
         lite.world.send_with("T2", "x", &[(LITE_TOPIC, name)]);
     }
-    let (mut cursor, mut listed) = (None, Vec::new());
+    let mut cursor = None;
+    let mut listed = Vec::new();
     loop {
         let body = lite.body(Request::Lite(Lite::List { topic: "T", prefix: Some("a"), cursor, limit: Some(2) }));
         let page = LiteTopicPage::decode(&body).expect("a page");

@@ -28,11 +28,13 @@ fn a_batch_blocks_only_its_own_lite_topic_until_it_is_acknowledged() {
 #[test]
 fn a_message_wakes_one_waiting_client_and_passes_those_that_do_not_pop() {
     for (attributes, names) in [(&[][..], "a"), (&[WILDCARD], "")] {
-        let (mut lite, three) = (LiteWorld::new(attributes), (ConnId(13), "three"));
+        let mut lite = LiteWorld::new(attributes);
+        let three = (ConnId(13), "three");
         for client in [ONE, TWO, three] {
             lite.subscribe(client, Replace, names);
         }
-        let (second, third) = (lite.start_pop(TWO, 3000, None), lite.start_pop(three, 3000, None));
+        let second = lite.start_pop(TWO, 3000, None);
+        let third = lite.start_pop(three, 3000, None);
         lite.send("a0 a1");
         let popped = lite.polled(second).expect("the pop is woken");
         assert_eq!(text(&popped), "a0");
@@ -100,7 +102,8 @@ fn a_send_back_dead_letters_because_the_group_reads_no_retry_topic() {
     let mut lite = with_two_clients("a0 a1");
     let popped = lite.pop(ONE);
     for (message, delay_level) in popped.iter().zip([-1, 0]) {
-        let (position, max_reconsume_times) = (message.position, None);
+        let position = message.position;
+        let max_reconsume_times = None;
         let send_back = Request::SendBack {
             position,
             group: "G",
@@ -119,7 +122,8 @@ fn a_send_back_dead_letters_because_the_group_reads_no_retry_topic() {
 fn a_closed_connection_releases_its_messages_and_subscriptions_at_once() {
     let mut lite = with_two_clients("a0");
     assert_eq!(text(&lite.pop(ONE)), "a0");
-    let (own, other) = (lite.start_pop(ONE, 20_000, None), lite.start_pop(TWO, 20_000, None));
+    let own = lite.start_pop(ONE, 20_000, None);
+    let other = lite.start_pop(TWO, 20_000, None);
     lite.close(ONE);
     assert!(lite.polled(own).is_none());
     assert_eq!(lite.polled(other).as_deref().map(text).as_deref(), Some("a0+1"));
@@ -128,7 +132,8 @@ fn a_closed_connection_releases_its_messages_and_subscriptions_at_once() {
 
 #[test]
 fn a_client_may_pop_on_another_connection_than_it_subscribed_on() {
-    let (mut lite, other) = (with_two_clients("a0"), (ConnId(13), ONE.1));
+    let mut lite = with_two_clients("a0");
+    let other = (ConnId(13), ONE.1);
     assert_eq!(text(&lite.pop(other)), "a0");
     lite.close(other);
     assert_eq!(lite.consume(ONE), "a0+1");

@@ -85,7 +85,8 @@ impl LiteWorld {
 
     fn change(&mut self, client: Client, action: SubscriptionAction, names: &str, start: Option<StartOffset>) -> Code {
         let lite_topics = names.split_whitespace().map(String::from).collect();
-        let (group, topic) = ("G".into(), "T".into());
+        let group = "G".into();
+        let topic = "T".into();
         let change =
             SubscriptionChange { action, client: client.1.into(), group, lite_topics, start, topic, wildcard: None };
         let body = SubscriptionChanges { changes: vec![change] }.encode();
@@ -97,7 +98,8 @@ impl LiteWorld {
     }
 
     fn start_pop(&mut self, (conn, client): Client, poll_ms: i64, attempt: Option<&str>) -> Call {
-        let (invisible_ms, born_at) = (INVISIBLE_MS as i64, None);
+        let invisible_ms = INVISIBLE_MS as i64;
+        let born_at = None;
         let pop = Lite::Receive { client, group: "G", topic: "T", max: 32, invisible_ms, poll_ms, born_at, attempt };
         self.world.start(conn, Request::Lite(pop))
     }
@@ -132,7 +134,10 @@ impl LiteWorld {
     }
 
     fn change_invisible(&mut self, message: &Popped, invisible_ms: i64, suspend: bool) -> Code {
-        let (receipt, offset, lite, suspend) = (&*message.receipt, message.offset, Some(&*message.lite), Some(suspend));
+        let receipt = &*message.receipt;
+        let offset = message.offset;
+        let lite = Some(&*message.lite);
+        let suspend = Some(suspend);
         let change = Pop::ChangeInvisible {
             group: "G",
             queue: PARENT,

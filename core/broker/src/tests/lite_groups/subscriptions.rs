@@ -63,7 +63,8 @@ fn the_newest_subscriber_of_an_exclusive_group_takes_over() {
 
 #[test]
 fn attributes_reset_the_offset_at_a_takeover_or_an_unsubscribe() {
-    let (takeover, unsubscribe) = ("+lite.sub.reset.offset.exclusive", "+lite.sub.reset.offset.unsubscribe");
+    let takeover = "+lite.sub.reset.offset.exclusive";
+    let unsubscribe = "+lite.sub.reset.offset.unsubscribe";
     for (attribute, expected) in [(takeover, ["a0", ""]), (unsubscribe, ["", "a0"])] {
         let mut lite = LiteWorld::new(&[EXCLUSIVE, (attribute, "true")]);
         lite.send("a0");

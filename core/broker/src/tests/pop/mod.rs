@@ -81,7 +81,9 @@ impl Popped {
     }
 
     fn change_invisible(&self, ms: i64) -> Request<'_> {
-        let (queue, receipt, offset) = (self.queue(), &*self.receipt, self.offset);
+        let queue = self.queue();
+        let receipt = &*self.receipt;
+        let offset = self.offset;
         Request::Pop(Pop::ChangeInvisible {
             group: "G",
             queue,
@@ -118,12 +120,14 @@ fn decode(reply: Option<Reply<ChunkSlice>>) -> Vec<Popped> {
         let parts = text.split(';').filter(|part| !part.is_empty()).map(|part| part.rsplit_once(' ').expect("a list"));
         parts.map(|(key, value)| (key.into(), value.into())).collect()
     };
-    let (starts, mut lists) = (split(field(&fields, "startOffsetInfo")), split(field(&fields, "msgOffsetInfo")));
+    let starts = split(field(&fields, "startOffsetInfo"));
+    let mut lists = split(field(&fields, "msgOffsetInfo"));
     let times = split(field(&fields, "orderCountInfo"));
     let decode_one = |slice: &ChunkSlice| {
         let (record, _) = Record::parse(slice.as_ref()).expect("a record");
         let retry = i32::from(record.topic.starts_with("%RETRY%"));
-        let (id, offset) = (record.queue_id, record.queue_offset);
+        let id = record.queue_id;
+        let offset = record.queue_offset;
         let key = format!("{retry} {id}");
         let list = lists.get_mut(&key).expect("the queue is in msgOffsetInfo");
         let (first, rest) = list.split_once(',').unwrap_or((list, ""));
@@ -424,7 +428,9 @@ fn colliding_names_get_separate_retry_topics() {
             unreachable!()
         };
         let queue = QueueRef { topic, queue_id: -1 };
-        let (poll_ms, init_mode, order) = (0, None, false);
+        let poll_ms = 0;
+        let init_mode = None;
+        let order = false;
         Request::Pop(Pop::Receive {
             group,
             queue,

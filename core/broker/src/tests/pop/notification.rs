@@ -5,7 +5,8 @@ use super::*;
 const FILTERS: [(&str, &str); 2] = [("TAG", "a || c"), ("SQL92", "TAGS = 'a'")];
 
 fn notification((kind, text): (&'static str, &'static str), poll_ms: i64) -> Request<'static> {
-    let (expression_type, expression) = (Some(kind), Some(text));
+    let expression_type = Some(kind);
+    let expression = Some(text);
     Request::Pop(Pop::Notification {
         group: "G",
         queue: ANY,

@@ -19,7 +19,9 @@ fn work(node: &mut RestartableBroker, group: &'static str, tags: &'static str) -
         let jobs = decode(node.request(request));
         empty_pops = if jobs.is_empty() { empty_pops + 1 } else { 0 };
         for job in jobs {
-            let (queue, receipt, offset) = (job.queue(), &*job.receipt, job.offset);
+            let queue = job.queue();
+            let receipt = &*job.receipt;
+            let offset = job.offset;
             node.request(Request::Pop(Pop::Ack { group, queue, receipt, offset, lite: None }));
             done.push(job.body.parse().expect("a number"));
         }

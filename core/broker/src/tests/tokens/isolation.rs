@@ -104,7 +104,8 @@ impl Scene {
             world.allow(resource, actions);
         }
         world.create_group("shared");
-        let (secret, key) = (SECRET.as_bytes(), ("KEYS", "K"));
+        let secret = SECRET.as_bytes();
+        let key = ("KEYS", "K");
         let inbox = world.send(BOB, "inbox", &[(LITE_TOPIC, "bob"), key, ("TAGS", "K")], secret);
         let half = world.send(BOB, "requests", &[("TRAN_MSG", "true"), ("PGROUP", "P"), ("UNIQ_KEY", "K")], secret);
         let positions = vec![
@@ -156,11 +157,14 @@ impl Scene {
     /// Encodes a request with the header fields of all requests, because each one ignores those that it does not use.
     fn frame(&self, code: i32, aim: Aim) -> Vec<u8> {
         let Aim { topic, group, variant } = aim;
-        let (position, start) = (self.positions[variant], 1_700_000_000_000_i64);
-        let (lite, properties) = (["bob", "alice", ""][variant % 3], message_properties(variant, start));
-        let (offset, id) =
-            (position.to_string(), offset_id(&self.world.world.broker.config.host, LogPos(position as u64)));
-        let (receipt, now) = (format!("0 {start} 60000 999 0 broker-a 0 0"), start.to_string());
+        let position = self.positions[variant];
+        let start = 1_700_000_000_000_i64;
+        let lite = ["bob", "alice", ""][variant % 3];
+        let properties = message_properties(variant, start);
+        let offset = position.to_string();
+        let id = offset_id(&self.world.world.broker.config.host, LogPos(position as u64));
+        let receipt = format!("0 {start} 60000 999 0 broker-a 0 0");
+        let now = start.to_string();
         let handle = self.world.world.broker.recall_handle(topic, start + 5000, "K");
         let values = [
             ("topic b parentTopic originTopic resource", topic),
@@ -223,7 +227,8 @@ impl Scene {
 }
 
 fn message_properties(variant: usize, now: i64) -> String {
-    let (own, due) = ((LITE_TOPIC, "alice"), (now + 5000).to_string());
+    let own = (LITE_TOPIC, "alice");
+    let due = (now + 5000).to_string();
     let properties: [&[(&str, &str)]; VARIANTS] = [
         &[(LITE_TOPIC, "bob")],
         &[own],
@@ -284,7 +289,8 @@ fn token_reaches_no_room_that_it_does_not_grant_by_any_request() {
 }
 
 fn try_every_request(mut scene: Scene) {
-    let (before, mut permitted) = (scene.bobs_state(), OrdSet::new());
+    let before = scene.bobs_state();
+    let mut permitted = OrdSet::new();
     // The second round runs with the subscriptions and memberships that the first one has obtained.
     for round in 0..2 {
         for row in REQUESTS {
@@ -364,7 +370,8 @@ fn the_lite_topic_field_needs_the_same_permission_as_the_light_queue() {
 #[test]
 fn waiting_lite_pop_follows_the_grants_of_the_newest_token() {
     for (claim, is_delivered) in [(r#"{"read":["inbox/alice"]}"#, true), ("{}", false)] {
-        let (mut scene, aim) = (Scene::new("Topic:inbox/${grant}"), Aim { variant: 4, ..AT_BOB });
+        let mut scene = Scene::new("Topic:inbox/${grant}");
+        let aim = Aim { variant: 4, ..AT_BOB };
         scene.send(ALICE, rc::LITE_SUBSCRIPTION_CTL, aim);
         scene.send(ALICE, rc::POP_LITE_MESSAGE, aim);
         // The unacknowledged message blocks the lite topic for 60 s.

@@ -123,7 +123,9 @@ fn producer_heartbeat(client: &str) -> Request<'static> {
 }
 
 fn commit(offset: i64, position: i64, key: &str) -> Request<'_> {
-    let (group, outcome, transaction) = ("P", TRANSACTION_COMMIT, Some(key));
+    let group = "P";
+    let outcome = TRANSACTION_COMMIT;
+    let transaction = Some(key);
     Request::Producer(ProducerRequest::EndTransaction {
         group,
         offset,
@@ -153,7 +155,8 @@ fn every_kind_of_message_carries_the_senders_subject_and_no_forged_one() {
         world.allow("Topic:*", "Pub");
         let forged = (SUBJECT, "bob");
         let position = world.send(conn, "requests", &[forged], b"single");
-        let (text, body) = (encode([forged]), batch_of(&[&encode([forged]), ""]));
+        let text = encode([forged]);
+        let body = batch_of(&[&encode([forged]), ""]);
         world.ok(conn, Request::Send(SendMessage { batch: true, ..message("requests", &text, &body) }));
         let half = [forged, ("TRAN_MSG", "true"), ("PGROUP", "P"), ("UNIQ_KEY", "K")];
         let half = world.send(conn, "requests", &half, b"half");
@@ -161,7 +164,9 @@ fn every_kind_of_message_carries_the_senders_subject_and_no_forged_one() {
         world.send(conn, "requests", &[forged, ("DELAY", "1")], b"delayed");
         world.send(conn, "requests", &[forged, ("TIMER_DELAY_SEC", "3")], b"timer");
         for (group, delay_level) in [("retried", 1), ("dead", -1)] {
-            let (origin_id, origin_topic, max_reconsume_times) = ("", "requests", None);
+            let origin_id = "";
+            let origin_topic = "requests";
+            let max_reconsume_times = None;
             world.ok(
                 OPERATOR,
                 Request::SendBack {
@@ -196,7 +201,8 @@ fn every_destination_of_a_send_needs_permission() {
     let mut world = TokenWorld::new(BrokerConfig::default());
     world.allow("Topic:inbox/${sub}", "Pub");
     let [own, other] = ["alice", "bob"].map(|name| encode([(LITE_TOPIC, name)]));
-    let (twice, dispatched) = (other.clone() + &own, own.clone() + &encode([("INNER_MULTI_DISPATCH", "%LMQ%x")]));
+    let twice = other.clone() + &own;
+    let dispatched = own.clone() + &encode([("INNER_MULTI_DISPATCH", "%LMQ%x")]);
     for (text, resource) in [(&*other, "inbox/bob"), (&twice, "inbox/bob"), ("", "inbox "), (&dispatched, "%LMQ%x")] {
         world.assert_refused(ALICE, Request::Send(message("inbox", text, b"x")), Code::NO_PERMISSION, resource);
         let body = batch_of(&[&own, text]);
@@ -221,7 +227,8 @@ fn role_is_never_a_super_user_and_its_own_signature_has_no_subject() {
     let saved = world.world.broker.tables.access.users().clone();
     assert_eq!(Users::decode(&saved.to_file()), Ok(saved));
     for lite in ["web", "${sub}"] {
-        let (access, topic) = (&world.world.broker.tables.access, format!("%LMQ%$inbox${lite}"));
+        let access = &world.world.broker.tables.access;
+        let topic = format!("%LMQ%$inbox${lite}");
         assert!(access.permit(&Principal::User("web".into()), [127, 0, 0, 1].into(), &read(&topic, 0)).is_err());
     }
     world.ok(OPERATOR, Request::Auth(Auth::UpdateUser { name: "web", user: Body(br#"{"userType":"Super"}"#) }));

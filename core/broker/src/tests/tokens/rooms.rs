@@ -40,7 +40,8 @@ fn role_bounds_what_a_token_grants() {
         ("news", "r", (false, false)),
         ("requests", "a", (false, false)),
     ] {
-        let (queue, text) = (format!("%LMQ%${parent}${name}"), encode([(LITE_TOPIC, name)]));
+        let queue = format!("%LMQ%${parent}${name}");
+        let text = encode([(LITE_TOPIC, name)]);
         let can_write = is_allowed(&alice, Request::Send(message(parent, &text, b"x")));
         assert_eq!((is_allowed(&alice, read(&queue, 0)), can_write), expected, "{queue}");
         assert!(!is_allowed(&Principal::User("web".into()), read(&queue, 0)) && !is_allowed(&alice, read(parent, 0)));
@@ -54,7 +55,8 @@ fn a_foreign_claim_grants_no_room_and_escapes_no_denial() {
         world.allow("Topic:prices/*", "Sub");
         world.allow("Topic:news/*", "Sub");
         world.set_policy("Topic:news/${grant}", "Sub", "Deny");
-        let (access, alice) = (&world.world.broker.tables.access, holder("alice", claim, None));
+        let access = &world.world.broker.tables.access;
+        let alice = holder("alice", claim, None);
         let can_read = ["%LMQ%$prices$a", "%LMQ%$inbox$a", "%LMQ%$news$a"]
             .map(|queue| access.permit(&alice, [127, 0, 0, 1].into(), &read(queue, 0)).is_ok());
         assert_eq!(can_read, [true, false, claim == "{}"], "{claim}");
@@ -107,7 +109,8 @@ fn disconnect_refuses_a_subjects_earlier_tokens_until_they_have_expired() {
 fn messages_that_token_holders_send_or_read_have_no_address() {
     let mut world = with_rooms(r#"{"write":["inbox/a"]}"#);
     world.allow("Topic:requests", "Pub");
-    let (text, unspecified) = (encode([(LITE_TOPIC, "a")]), "0.0.0.0:0");
+    let text = encode([(LITE_TOPIC, "a")]);
+    let unspecified = "0.0.0.0:0";
     for (topic, expected) in [("inbox", [true; 4]), ("requests", [false, false, true, true])] {
         for conn in [OPERATOR, ALICE] {
             world.ok(conn, Request::Send(SendMessage { batch: true, ..message(topic, "", &batch_of(&[&text])) }));
@@ -122,7 +125,8 @@ fn messages_that_token_holders_send_or_read_have_no_address() {
 
 #[test]
 fn token_holder_cannot_send_a_body_that_readers_cannot_decompress() {
-    let (mut world, text) = (with_rooms(r#"{"write":["inbox/a"]}"#), encode([(LITE_TOPIC, "a")]));
+    let mut world = with_rooms(r#"{"write":["inbox/a"]}"#);
+    let text = encode([(LITE_TOPIC, "a")]);
     for sys_flag in [0x301, if cfg!(feature = "codecs") { 0x701 } else { 1 }] {
         let send = Request::Send(SendMessage { sys_flag, ..message("inbox", &text, b"xx") });
         world.assert_refused(ALICE, send, Code::MESSAGE_ILLEGAL, "compression is corrupt");

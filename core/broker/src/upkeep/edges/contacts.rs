@@ -76,7 +76,8 @@ impl Contacts {
     pub fn on_closed(&mut self, now: Instant, conn: ConnId) {
         let contact = self.conns.remove(&conn).and_then(|id| self.edges.get_mut(&id));
         if let Some(contact) = contact.filter(|contact| contact.conn == Some(conn)) {
-            (contact.conn, contact.offline_at) = (None, contact.offline_at.min(now.plus_ms(RECONNECT_MS)));
+            contact.conn = None;
+            contact.offline_at = contact.offline_at.min(now.plus_ms(RECONNECT_MS));
             self.schedule_sweep(now.plus_ms(RECONNECT_MS));
         }
     }

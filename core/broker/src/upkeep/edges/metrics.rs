@@ -35,7 +35,8 @@ impl<S: Store> Broker<S> {
         if after.is_none() {
             samples.add(REFUSED, "", "", self.edges.refused);
         }
-        let (from, mut last) = (after.map_or(Bound::Unbounded, Bound::Excluded), None);
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut last = None;
         for (id, edge) in self.tables.edges.rows.range((from, Bound::Unbounded)).take(BATCH) {
             let report = &edge.report;
             let labels = label("edge", &report.name) + &label("owner", &owner_hash(edge));

@@ -91,7 +91,8 @@ impl<S: Store> Broker<S> {
         if old.is_none() {
             self.check_edge_limits(&edge).inspect_err(|_| self.edges.refused += 1)?;
         }
-        (edge.health, edge.last_contact_at) = (health_of(&edge.report, self.config.edge_behind_ms), self.now.wall.0);
+        edge.health = health_of(&edge.report, self.config.edge_behind_ms);
+        edge.last_contact_at = self.now.wall.0;
         self.edges.on_report(self.now.mono, conn, &id, old.map_or(EdgeHealth::Offline, |old| old.health));
         if old.is_none_or(|old| old.health != edge.health || edge.report.has_major_change(&old.report)) {
             self.edges.unsaved.insert(id.clone());
@@ -102,7 +103,9 @@ impl<S: Store> Broker<S> {
     }
 
     fn check_edge_limits(&self, Edge { user, subject, .. }: &Edge) -> Result<(), Refusal> {
-        let (table, max, per_subject) = (&self.tables.edges, self.config.max_edges, self.config.max_subject_edges);
+        let table = &self.tables.edges;
+        let max = self.config.max_edges;
+        let per_subject = self.config.max_subject_edges;
         let (holder, limit, setting) = if table.rows.len() >= max {
             ("the broker", max, "maxEdges")
         } else if !subject.is_empty() && table.count(user, Some(subject)) >= per_subject {
@@ -135,7 +138,8 @@ impl<S: Store> Broker<S> {
 
     /// Starts over after a restart or a change of role. A new master gives the edges that were connected time to return.
     pub(crate) fn reset_edge_contacts(&mut self) {
-        let (refresh_at, offline_at) = (self.now.mono.plus_ms(REFRESH_MS), self.now.mono.plus_ms(SILENCE_MS));
+        let refresh_at = self.now.mono.plus_ms(REFRESH_MS);
+        let offline_at = self.now.mono.plus_ms(SILENCE_MS);
         let conns = core::mem::take(&mut self.edges.conns);
         self.edges = Contacts { conns, refresh_at, refused: self.edges.refused, ..Contacts::default() };
         if self.is_slave() {
@@ -150,7 +154,8 @@ impl<S: Store> Broker<S> {
     }
 
     pub(crate) fn sweep_edges(&mut self) {
-        let (now, contacts) = (self.now, &mut self.edges);
+        let now = self.now;
+        let contacts = &mut self.edges;
         if contacts.sweep_at.take_if(|at| *at <= now.mono).is_none() || self.stopping {
             return;
         }

@@ -104,8 +104,10 @@ impl<S: Store> Broker<S> {
         if self.stopping || self.retention.is_changing_parts() {
             return None;
         }
-        let (mirror, now) = (&mut self.replication.mirror, self.now.mono);
-        let (before, request) = (mirror.start, mirror.poll(now, &mut self.log));
+        let mirror = &mut self.replication.mirror;
+        let now = self.now.mono;
+        let before = mirror.start;
+        let request = mirror.poll(now, &mut self.log);
         if mirror.start > before.max(self.log.start()) {
             if mirror.is_source_keeping {
                 self.log.rerun_retention();
@@ -135,8 +137,10 @@ impl<S: Store> Broker<S> {
     /// Lowers a replica's deletion to the start for which it has its source's parts. Returns `false` if this broker decides
     /// by itself what to keep.
     pub(crate) fn limit_to_mirror(&mut self, plan: &PlannedDeletion, limit: &mut LogPos) -> bool {
-        let (start, has_parts) = (self.log.start(), !self.log.kept().is_empty());
-        let (mirror, master) = (&mut self.replication.mirror, self.replication.master.as_ref());
+        let start = self.log.start();
+        let has_parts = !self.log.kept().is_empty();
+        let mirror = &mut self.replication.mirror;
+        let master = self.replication.master.as_ref();
         let is_mirrored = match master {
             Some(master) if master.serves_parts == Some(false) => false,
             // A slave that cannot append stops replicating.

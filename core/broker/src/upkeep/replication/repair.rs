@@ -106,7 +106,8 @@ impl<S: Store> Broker<S> {
         if self.log.is_repairing() || node.repair_request.is_some_and(|request| request.deadline > now.mono) {
             return;
         }
-        let (pending, corrupt) = (node.repair_request, node.corrupt_record);
+        let pending = node.repair_request;
+        let corrupt = node.corrupt_record;
         let is_wanted =
             |at: LogPos| corrupt == Some(at) || self.log.is_known_corrupt(at) || self.log.is_repairable(at, 1);
         let retry = pending.map(|request| (request.at, request.peer_id)).filter(|(at, _)| is_wanted(*at));
@@ -137,7 +138,8 @@ impl<S: Store> Broker<S> {
         }
         // Give up for now. If a peer still needs this record, its next request starts another repair.
         let blocks_peer = node.corrupt_record == Some(at);
-        (node.repair_request, node.corrupt_record) = (None, node.corrupt_record.filter(|corrupt| *corrupt != at));
+        node.repair_request = None;
+        node.corrupt_record = node.corrupt_record.filter(|corrupt| *corrupt != at);
         if let Some(mut raft) = self.raft().filter(|_| blocks_peer) {
             raft.report_error(
                 "a Raft peer cannot catch up: the log data that it needs is corrupt on this broker, and no reachable peer has an intact copy",
@@ -168,7 +170,8 @@ impl<S: Store> Broker<S> {
         let accepted = self.repair_record(at, log);
         let Some(node) = &mut self.replication.raft else { return };
         if accepted {
-            (node.repair_request, node.corrupt_record) = (None, node.corrupt_record.filter(|corrupt| *corrupt != at));
+            node.repair_request = None;
+            node.corrupt_record = node.corrupt_record.filter(|corrupt| *corrupt != at);
         } else if let Some(request) = &mut node.repair_request {
             request.deadline = self.now.mono;
             request.unanswered = request.unanswered.saturating_sub(1);

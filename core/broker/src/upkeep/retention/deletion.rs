@@ -104,7 +104,8 @@ impl<S: Store> Broker<S> {
         // A former leader's findings may rest on records that Raft has truncated.
         let role = (self.is_slave(), self.raft_term());
         if mem::replace(&mut self.retention.role, role) != role {
-            (self.retention.timer_end, self.retention.due_copies_end) = (0, 0);
+            self.retention.timer_end = 0;
+            self.retention.due_copies_end = 0;
             let is_undecided =
                 |run: &Run| !matches!(run.stage, Stage::Copying(_) | Stage::Deleting { .. } | Stage::Counting(_));
             self.retention.run.take_if(|run| is_undecided(run) && !run.is_dry);
@@ -116,7 +117,8 @@ impl<S: Store> Broker<S> {
             let mut run = if let Some(run) = self.replace_run(None) {
                 run
             } else {
-                (self.retention.deadline, self.retention.awaited) = (None, None);
+                self.retention.deadline = None;
+                self.retention.awaited = None;
                 self.tables.offsets.rewinds = None;
                 self.expect_losses(Vec::new());
                 let Some(mut plan) = self.log.planned_deletion() else { break };
@@ -271,7 +273,10 @@ impl<S: Store> Broker<S> {
     fn pause(&mut self, now: Now, pause: Pause) -> bool {
         match pause {
             _ if self.stopping => return false,
-            Pause::For(ms) => (self.retention.deadline, self.retention.awaited) = (Some(now.mono.plus_ms(ms)), None),
+            Pause::For(ms) => {
+                self.retention.deadline = Some(now.mono.plus_ms(ms));
+                self.retention.awaited = None;
+            }
             Pause::Load(missing) => {
                 self.retention.deadline = Some(now.mono.plus_ms(SAVE_TIMEOUT_MS));
                 if self.retention.awaited.as_ref() == Some(&missing) {
@@ -289,9 +294,12 @@ impl<S: Store> Broker<S> {
         let mut counts = mem::take(&mut self.limits.counts.topics);
         counts.retain(|topic, _| topic.is_empty() || !self.holders(topic).is_empty());
         let state = &mut self.limits;
-        (state.counts.topics, state.floors) = (counts, mem::take(&mut run.floors));
-        (state.blocker, run.waiting_since) = (run.blocker.take().filter(|_| run.limit < run.plan.needed()), None);
-        (state.obstacles, state.obstacles_end) = (mem::take(&mut run.obstacles), run.plan.for_cap);
+        state.counts.topics = counts;
+        state.floors = mem::take(&mut run.floors);
+        state.blocker = run.blocker.take().filter(|_| run.limit < run.plan.needed());
+        run.waiting_since = None;
+        state.obstacles = mem::take(&mut run.obstacles);
+        state.obstacles_end = run.plan.for_cap;
         let is_full = self.limits.blocker.as_ref().is_some_and(|blocker| self.stops_producers(blocker));
         if !is_full && mem::take(&mut self.limits.is_refusing) {
             self.history.events.push(now.wall, EventKind::LogAvailable, "", "");
@@ -361,7 +369,9 @@ impl<S: Store> Broker<S> {
         if run.is_dry {
             return Next::End;
         }
-        (run.limit, self.retention.deadline, self.retention.awaited) = (new_start, None, None);
+        run.limit = new_start;
+        self.retention.deadline = None;
+        self.retention.awaited = None;
         let is_held = self.limits.blocker.as_ref().is_some_and(|blocker| !blocker.is_released);
         let is_for_bridge = run.reason() == Reason::Cap && self.config.max_log_bytes == 0;
         self.log.delete_planned(now, new_start, if is_for_bridge { Reason::Forced } else { run.reason() }, is_held);
@@ -416,7 +426,8 @@ impl<S: Store> RetentionContext<'_, S> {
     /// before the store reports completion, so later progress does not show that a group has received them.
     fn record_progress(&mut self, range: Range<LogPos>) {
         for (_, head) in self.run.lost_heads.iter_mut().filter(|(at, _)| range.contains(at)) {
-            let (group, topic) = (&self.run.claims[head.claim].group, head.source.topic_name(self.broker.log.queues()));
+            let group = &self.run.claims[head.claim].group;
+            let topic = head.source.topic_name(self.broker.log.queues());
             let popped = self.broker.tables.offsets.in_flight_stats(group, topic, head.source.queue_id());
             head.popped_end = popped.map_or(0, |(_, next)| next as u64);
             head.offset = head.offset.max(self.broker.committed_in(group, &head.source));
@@ -427,14 +438,17 @@ impl<S: Store> RetentionContext<'_, S> {
         let mut budget = Budget::new();
         while let Some((_, head)) = self.run.lost_heads.last() {
             budget.spend(1)?;
-            let (first, end) = (head.offset, self.broker.first_retained_offset(&head.source, head.offset)?);
+            let first = head.offset;
+            let end = self.broker.first_retained_offset(&head.source, head.offset)?;
             let Claim { group, topic, is_hold, is_history } = &self.run.claims[head.claim];
-            let (name, id) = (head.source.topic_name(self.broker.log.queues()), head.source.queue_id());
+            let name = head.source.topic_name(self.broker.log.queues());
+            let id = head.source.queue_id();
             let popped = first as i64..end.min(head.popped_end) as i64;
             let acknowledged = self.broker.tables.offsets.acknowledged_in(group, name, id, popped);
             if let count @ 1.. = end.saturating_sub(first + acknowledged as u64) {
                 let loss = tally.losses.entry(head.claim).or_insert_with(|| self.run.loss(group, topic, *is_history));
-                let (text, last) = (&mut loss.ranges, end - 1);
+                let text = &mut loss.ranges;
+                let last = end - 1;
                 let comma = if text.is_empty() { "" } else { ", " };
                 _ = match head.source {
                     _ if text.ends_with("...") => Ok(()),

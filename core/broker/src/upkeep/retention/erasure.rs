@@ -22,7 +22,8 @@ pub(super) struct Erasure {
 impl<S: Store> Broker<S> {
     /// Closes or plans to delete a segment that is old enough.
     pub(super) fn plan_erasure(&mut self, now: Now, plan: &mut PlannedDeletion) {
-        let (expires, newest) = (self.config.retention.expires, self.segment_start(self.log.end()));
+        let expires = self.config.retention.expires;
+        let newest = self.segment_start(self.log.end());
         // Only a retention permits the format of kept messages.
         let can_keep = self.tables.topics.has_retentions() && self.replicas_can_keep() && !self.is_slave();
         if !expires && !can_keep {
@@ -62,7 +63,8 @@ impl<S: Store> Broker<S> {
 
     /// Returns whether a log whose first record is `age` ms old may have deleted or expired messages.
     fn may_have_dead_bytes(&self, age: i64) -> bool {
-        let (tables, queues) = (self.committed_tables(), self.log.queues());
+        let tables = self.committed_tables();
+        let queues = self.log.queues();
         tables.deleted.positions().any(|(_, at)| at > self.log.start())
             || tables.topics.after(None).filter(|topic| topic.policy.reserve_ms.is_some_and(|ms| ms < age)).any(
                 |topic| (0..queues.queue_count(topic.key)).any(|id| !queues.logged_range(topic.key, id).is_empty()),

@@ -29,14 +29,16 @@ impl<S: Store> Broker<S> {
     /// Returns the numbers of pending delay-level and timer messages. The second is an estimate, which is 0 only if no
     /// timer message is pending.
     pub(crate) fn count_deferred(&mut self) -> (u64, Option<u64>) {
-        let (mut levels, mut timers) = (0, Some(0));
+        let mut levels = 0;
+        let mut timers = Some(0);
         for queue in self.deferred_queues(SCHEDULE_TOPIC) {
             let visible = self.log.queues().bounds(queue.0, queue.1).max;
             levels += self.log.queues().next_offset(queue.0, queue.1) - self.first_undelivered(queue, 0).min(visible);
         }
         for queue in self.deferred_queues(TIMER_TOPIC) {
             let end = self.log.queues().next_offset(queue.0, queue.1);
-            let (unchecked, timer) = (end.saturating_sub(self.first_undelivered(queue, 0)), &self.deferred.timer);
+            let unchecked = end.saturating_sub(self.first_undelivered(queue, 0));
+            let timer = &self.deferred.timer;
             timers = (unchecked == 0 || timer.has_enqueued(0)).then(|| unchecked.min(timer.pending(end).max(1)));
         }
         (levels, timers)

@@ -60,7 +60,8 @@ impl<S: Store> Broker<S> {
         let mut topics = Vec::new();
         for (topic, share) in &run.shares {
             let mut parts = self.log.kept().parts_of(topic).rev().peekable();
-            let (mut from, mut bytes) = (parts.peek().map_or(share.floor, |last| last.id.to), share.due);
+            let mut from = parts.peek().map_or(share.floor, |last| last.id.to);
+            let mut bytes = share.due;
             if from.max(run.old_start) >= run.limit {
                 continue;
             }
@@ -73,7 +74,8 @@ impl<S: Store> Broker<S> {
                     && !self.log.kept().corrupt.contains_key(&part.id)
             };
             while let Some(last) = parts.next_if(|last| can_merge(last) && u64::from(last.id.len) <= 2 * bytes) {
-                (from, bytes) = (from.min(last.id.from), bytes + u64::from(last.id.len));
+                from = from.min(last.id.from);
+                bytes += u64::from(last.id.len);
             }
             topics.push((topic.clone(), from));
         }
@@ -133,7 +135,8 @@ impl<S: Store> Broker<S> {
 
     /// Forgets a failed copy once the disk has gained the space for it.
     pub(super) fn check_copy_space(&mut self) {
-        let (bytes, free) = (self.retention.missing_bytes, self.log.disk_space()[0].map_or(u64::MAX, |disk| disk.free));
+        let bytes = self.retention.missing_bytes;
+        let free = self.log.disk_space()[0].map_or(u64::MAX, |disk| disk.free);
         let has_space = !self.log.is_storage_full() && !self.log.store().is_over_quota() && free / 2 >= bytes;
         if has_space || free.saturating_sub(self.retention.free_at_failure) >= bytes {
             self.retention.missing_bytes = 0;
@@ -151,7 +154,8 @@ impl<S: Store> Broker<S> {
     }
 
     fn queues_to_copy(&self, run: &Run, topic: &str, from: LogPos) -> Vec<(Source, QueueOffset)> {
-        let (queues, kept) = (self.log.queues(), self.log.kept());
+        let queues = self.log.queues();
+        let kept = self.log.kept();
         let Some(key) = queues.topic_key(topic) else {
             let start = |source: &Source| kept.offset_before(source.topic_name(queues), from);
             return self.held_queues(topic).into_iter().map(|(source, _)| (source.clone(), start(&source))).collect();

@@ -85,7 +85,8 @@ impl<S: Store> Broker<S> {
                 {
                     return Err(Pause::For(WAIT_MS.1));
                 }
-                (run.waiting_since, run.awaits_delivery) = (None, false);
+                run.waiting_since = None;
+                run.awaits_delivery = false;
                 if outcome != Outcome::Released {
                     self.claim_deferred(now, run, &record, unit.tags);
                 } else if record.topic == TIMER_TOPIC && run.lost_deferred.is_empty() {
@@ -99,8 +100,10 @@ impl<S: Store> Broker<S> {
 
     /// Returns the first offset at or after `from` in a queue of deferred messages that is not known to be finished.
     pub(super) fn first_undelivered(&mut self, (topic, id): (TopicKey, u32), from: QueueOffset) -> QueueOffset {
-        let (queues, is_slave) = (self.log.queues(), self.is_slave());
-        let (from, deferred) = (from.max(queues.bounds(topic, id).min), &mut self.deferred);
+        let queues = self.log.queues();
+        let is_slave = self.is_slave();
+        let from = from.max(queues.bounds(topic, id).min);
+        let deferred = &mut self.deferred;
         from.max(match queues.topic_name(topic) {
             SCHEDULE_TOPIC if is_slave => u8::try_from(id).map_or(0, |index| deferred.progress.next_in_level(index)),
             SCHEDULE_TOPIC => deferred.levels.next_offset(id as usize, queues).unwrap_or(QueueOffset::MAX),
@@ -116,7 +119,9 @@ impl<S: Store> Broker<S> {
         if !self.is_slave() && self.is_deleted(record) {
             return Outcome::Released;
         }
-        let (timer, offset, wall) = (&self.deferred.timer, record.queue_offset as QueueOffset, now.wall.0);
+        let timer = &self.deferred.timer;
+        let offset = record.queue_offset as QueueOffset;
+        let wall = now.wall.0;
         let timer_end = timer.topic.map_or(0, |topic| self.log.queues().next_offset(topic, 0));
         let mut is_due = false;
         let is_ready = match record.topic {
@@ -163,7 +168,8 @@ impl<S: Store> Broker<S> {
                 return Outcome::Kept;
             }
         }
-        let (end, (pass_start, carried)) = (self.log.end(), self.retention.carried);
+        let end = self.log.end();
+        let (pass_start, carried) = self.retention.carried;
         if record.position >= pass_start {
             if carried > (end.0 - pass_start.0).saturating_sub(carried) * MAX_CARRIED_RATIO {
                 return Outcome::Kept;
@@ -235,7 +241,8 @@ impl<S: Store> Broker<S> {
                 _ => properties::get(record.properties, TIMER_OUT_MS).and_then(|at| at.parse().ok()),
             };
             let (count, latest) = run.lost_deferred.entry((segment, topic, is_hold)).or_default();
-            (*count, *latest) = (*count + 1, due.unwrap_or(now.wall.0 + SLAVE_GRACE_MS).max(*latest));
+            *count += 1;
+            *latest = due.unwrap_or(now.wall.0 + SLAVE_GRACE_MS).max(*latest);
         } else {
             run.block(segment, Claim { group: String::new(), topic, is_hold, is_history: false }, None);
         }

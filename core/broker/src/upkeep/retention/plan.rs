@@ -56,7 +56,8 @@ impl<S: Store> Broker<S> {
 
     /// Returns the end of a topic's parts if every group has committed them.
     fn consumed_parts_end(&self, topic: &str) -> LogPos {
-        let (kept, start) = (self.log.kept(), self.log.start());
+        let kept = self.log.kept();
+        let start = self.log.start();
         let is_consumed = self.tables.offsets.groups_of_topic(topic).all(|group| {
             self.held_queues(topic).iter().all(|(source, _)| {
                 self.committed_in(group, source) >= kept.offset_before(&queue_name(topic, source.queue_id()), start)
@@ -105,16 +106,18 @@ impl<S: Store> Broker<S> {
         self.retention_context(run).apply_settings();
         self.check_copy_space();
         // A segment is deleted only after its copy, so a run copies at most about one segment.
-        let ((mut shares, mut history), segment) =
-            (self.retention_context(run).divide_space(), self.log.segment_size());
+        let (mut shares, mut history) = self.retention_context(run).divide_space();
+        let segment = self.log.segment_size();
         let copied: u64 =
             shares.values().filter(|share| share.floor < run.limit && !share.is_blocking).map(|share| share.due).sum();
         if run.plan.for_headroom > run.old_start && (copied > segment / 2 || self.retention.missing_bytes > 0) {
             // Only a send that waits can make history yield, and a copy of it would free too little.
-            (run.plan.for_headroom, run.limit) = (LogPos(0), run.old_start);
+            run.plan.for_headroom = LogPos(0);
+            run.limit = run.old_start;
             (shares, history) = self.retention_context(run).divide_space();
         } else if run.limit > run.old_start.plus(segment) && (copied > segment || self.retention.missing_bytes > 0) {
-            (run.limit, run.is_partial) = (run.old_start.plus(segment), true);
+            run.limit = run.old_start.plus(segment);
+            run.is_partial = true;
             (shares, history) = self.retention_context(run).divide_space();
         }
         let expiring = shares.iter().filter(|(_, share)| share.is_owed_expiring);
@@ -127,7 +130,8 @@ impl<S: Store> Broker<S> {
         if history == HistoryEffect::Yields {
             self.log.delay_sends();
         }
-        (run.shares, run.history) = (shares, history);
+        run.shares = shares;
+        run.history = history;
         run.has_drops = self.dropped_parts(run).count() > 0;
         Ok(())
     }
@@ -166,7 +170,8 @@ impl<S: Store> RetentionContext<'_, S> {
         let by_age = self.broker.expired_start(self.run);
         let has_retentions = topics.has_retentions() || self.broker.tables.topics.has_retentions();
         for topic in topics.after(None).take_while(|_| has_retentions) {
-            let (name, policy) = (&topic.config.name, topic.policy);
+            let name = &topic.config.name;
+            let policy = topic.policy;
             if self.broker.is_system_topic(name) || !is_deleting && !self.run.shares.contains_key(name) {
                 continue;
             }

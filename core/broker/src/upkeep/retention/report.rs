@@ -30,7 +30,8 @@ impl<S: Store> Broker<S> {
 
     fn continue_report(&mut self, call: Call, name: String, mut search: OldestSearch) -> HandlerResult<S::LogSlice> {
         let topic = self.existing_topic(&name)?;
-        let (key, read_queues) = (topic.key, topic.config.read_queues as u32);
+        let key = topic.key;
+        let read_queues = topic.config.read_queues as u32;
         while search.queue_id < self.log.queues().queue_count(key) {
             if (search.queue_id < read_queues || self.is_moved_queue(&name, search.queue_id))
                 && let Err(missing) = self.find_oldest_in_queue(key, &mut search)
@@ -38,7 +39,8 @@ impl<S: Store> Broker<S> {
                 self.park_load(missing, call, move |broker, _, _| broker.continue_report(call, name, search));
                 return Ok(None);
             }
-            (search.queue_id, search.offset) = (search.queue_id + 1, 0);
+            search.queue_id += 1;
+            search.offset = 0;
         }
         Ok(Some(Reply::Body(self.describe_storage(self.existing_topic(&name)?, search.oldest).encode())))
     }
@@ -57,7 +59,8 @@ impl<S: Store> Broker<S> {
     }
 
     fn describe_storage(&self, Topic { config, key, policy, .. }: &Topic, oldest: Option<Unix>) -> TopicStorage {
-        let (name, kept_bytes) = (&*config.name, self.log.kept_record_bytes(*key));
+        let name = &*config.name;
+        let kept_bytes = self.log.kept_record_bytes(*key);
         let max_log_bytes = Some(self.config.max_log_bytes).filter(|bytes| *bytes > 0);
         let problem = if self.is_system_topic(name) {
             Some(SYSTEM_TOPIC)

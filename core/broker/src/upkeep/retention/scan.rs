@@ -67,8 +67,8 @@ impl Run {
     pub(super) fn block(&mut self, segment: LogPos, claim: Claim, queue: Option<(Source, QueueOffset)>) {
         if segment < self.limit {
             let is_at_start = segment <= self.old_start;
-            (self.limit, self.blocker) =
-                (segment, Some(Blocker { at: segment, claim, queue, is_released: false, is_at_start }));
+            self.limit = segment;
+            self.blocker = Some(Blocker { at: segment, claim, queue, is_released: false, is_at_start });
         }
     }
 
@@ -314,9 +314,11 @@ impl<S: Store> RetentionContext<'_, S> {
 
     /// Lists the queues of the topics whose history a run may shorten before its retention ends.
     fn list_histories(&mut self) {
-        let (topics, is_slave) = (&self.broker.tables.topics, !self.broker.can_lose(self.run));
+        let topics = &self.broker.tables.topics;
+        let is_slave = !self.broker.can_lose(self.run);
         for topic in topics.after(None).take_while(|_| topics.has_retentions()) {
-            let (name, key) = (&topic.config.name, topic.key);
+            let name = &topic.config.name;
+            let key = topic.key;
             // A slave without kept records has no shares, and keeps nothing.
             let is_dropped =
                 || is_slave && self.broker.is_history(topic.policy.retention()) && !self.broker.is_system_topic(name);
@@ -384,7 +386,8 @@ impl<S: Store> RetentionContext<'_, S> {
             if claim.is_hold {
                 self.run.floors.entry(claim.group.clone()).and_modify(|floor| *floor = at.min(*floor)).or_insert(at);
             }
-            let (segment, queue) = (self.broker.segment_start(at.max(droppable)), (head.source.clone(), offset));
+            let segment = self.broker.segment_start(at.max(droppable));
+            let queue = (head.source.clone(), offset);
             if let Some(bridge) = bridge {
                 self.run.add_obstacle(segment, claim.clone(), queue.clone(), bridge);
             }

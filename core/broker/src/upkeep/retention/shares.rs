@@ -92,7 +92,8 @@ impl Share {
 
 /// Returns the highest size to which the larger ones among `sizes` must shrink to free `bytes`.
 pub(super) fn level(sizes: &[u64], bytes: u64) -> u64 {
-    let (mut low, mut high) = (0, sizes.iter().copied().max().unwrap_or(0));
+    let mut low = 0;
+    let mut high = sizes.iter().copied().max().unwrap_or(0);
     while low < high {
         let middle = high - (high - low) / 2;
         let freed: u64 = sizes.iter().map(|size| size.saturating_sub(middle)).sum();

@@ -326,7 +326,8 @@ impl Space<'_> {
         let Some(limit) = limit else { return (LogPos(0), false) };
         let bytes = |range| (self.topic_bytes)(topic, range).unwrap_or(0);
         let later = bytes(self.limit..NOTHING);
-        let (mut size, mut floor) = (bytes(self.old_start..self.limit) + later, LogPos(0));
+        let mut size = bytes(self.old_start..self.limit) + later;
+        let mut floor = LogPos(0);
         for part in self.kept.parts_of(topic).rev().filter(|part| part.id.to <= self.log.start) {
             if size >= limit {
                 floor = floor.max(part.id.to);
@@ -357,7 +358,9 @@ impl Space<'_> {
                 let Some(end) = share.end_of(*class).map(|end| end.min(share.held.unwrap_or(NOTHING))) else {
                     continue;
                 };
-                let (before, mut excess, mut has_parts) = (share.floor, size.saturating_sub(max), false);
+                let before = share.floor;
+                let mut excess = size.saturating_sub(max);
+                let mut has_parts = false;
                 bytes = bytes.saturating_sub(excess);
                 let due = self.logged_bytes(name, before..end.min(self.limit));
                 for part in self.kept.parts_in(name, share.floor..self.released) {
@@ -365,7 +368,8 @@ impl Space<'_> {
                     if has_parts {
                         break;
                     }
-                    (share.floor, excess) = (part.id.to, excess.saturating_sub(part.id.disk_bytes()));
+                    share.floor = part.id.to;
+                    excess = excess.saturating_sub(part.id.disk_bytes());
                 }
                 // A copy is not worth its cost for a topic that is nearly as large, unless it has asked for a retention.
                 let is_busy = horizon == NOTHING && !share.has_retention && size > (max / 2).max(min_size);
@@ -412,7 +416,8 @@ mod tests {
     /// Divides a log of ten segments of 1,000 bytes, whose oldest one must go. The topic `busy` has 90% of each segment, and
     /// `quiet` has 1%. Returns what each topic does with its records in that segment.
     fn decide(reason: Reason, shares: [Share; 2], change: fn(&mut Space<'_>)) -> [&'static str; 2] {
-        let (start, limit) = (LogPos(0), LogPos(1000));
+        let start = LogPos(0);
+        let limit = LogPos(1000);
         let cause = |own: Reason| if reason == own { limit } else { start };
         let plan = PlannedDeletion {
             for_age: cause(Reason::Time),
@@ -503,7 +508,10 @@ mod tests {
                 "a failed copy without forced deletion",
                 Reason::Time,
                 [keeps(), keeps()],
-                |it| (it.missing_bytes, it.can_force) = (800, false),
+                |it| {
+                    it.missing_bytes = 800;
+                    it.can_force = false;
+                },
                 ["copies", "copies"],
             ),
             (

@@ -51,7 +51,8 @@ impl SectorDisk {
             if end.0 % SEGMENT + trailer::TRAILER_LEN as u64 <= SEGMENT && end.0 % SEGMENT != 0 {
                 bytes.extend(trailer::encode(end, flushed));
             }
-            let (start, at) = (at, at.0 as usize);
+            let start = at;
+            let at = at.0 as usize;
             self.live[at..at + bytes.len()].copy_from_slice(&bytes);
             for sector in at / SECTOR..(at + bytes.len()).div_ceil(SECTOR) {
                 let now = self.live[sector * SECTOR..][..SECTOR].try_into().expect("a sector");
@@ -132,7 +133,8 @@ fn power_loss_truncates_only_unflushed_data() {
     // Checks that a power loss removes only the end of the log (DUR-2), and that recovery does not report it as
     // corruption (STO-3). Truncated data must not reappear (STO-5), and a second recovery must give the same result
     // (STO-6).
-    let (mut losses, mut torn) = (0, 0);
+    let mut losses = 0;
+    let mut torn = 0;
     for seed in 0..6 {
         run_random_steps(seed, 28, |disk| {
             disk.for_each_crash_image(40, |mut image| {
@@ -158,7 +160,8 @@ fn power_loss_truncates_only_unflushed_data() {
 #[test]
 fn trailer_distinguishes_corruption_from_torn_tail() {
     // STO-3: flip one bit in each record, including those that the checkpoint does not cover.
-    let (mut reported, mut truncated) = (0, 0);
+    let mut reported = 0;
+    let mut truncated = 0;
     for seed in 10..20 {
         run_random_steps(seed, 30, |disk| {
             let end = disk.log.written();

@@ -210,7 +210,8 @@ fn torn_record_above_watermark_is_truncated_at_any_length() {
     // STO-3: the torn record must be truncated both with and without a checkpoint. Without a checkpoint, recovery
     // treats the record as torn because no valid record follows it.
     let (image, at) = written(8192, 31);
-    let (last, end) = (at[30].0 as usize, image.log.len());
+    let last = at[30].0 as usize;
+    let end = image.log.len();
     for keep in last..end {
         for has_checkpoint in [false, true] {
             let mut torn = image.clone();
@@ -473,7 +474,8 @@ fn recovery_of_random_corruption_terminates_and_is_idempotent() {
     for round in 0..1000 {
         let mut bad = good.clone();
         for _ in 0..=below(4) {
-            let (from, len) = (below(bad.log.len()), below(300));
+            let from = below(bad.log.len());
+            let len = below(300);
             let to = bad.log.len().min(from + len);
             match below(6) {
                 0 => bad.log[from] ^= 1 << below(8),

@@ -101,7 +101,8 @@ impl Processes {
         allowed: &[skylark_core::auth::Cidr],
     ) -> Result<(), CommandError> {
         let name = format!("namesrv-{number}");
-        let (listen, dir) = (listen.to_string(), self.dir.join(&name));
+        let listen = listen.to_string();
+        let dir = self.dir.join(&name);
         let dir = dir.display().to_string();
         let allowed: Vec<_> = allowed.iter().map(|network| format!("--allow={network}")).collect();
         let config = security::namesrv_file(&self.dir).display().to_string();
@@ -135,8 +136,8 @@ impl Processes {
         let broker_id = id.to_string();
         let peers = self.raft_peers(master, topology.raft_nodes)?;
         let node_id = format!("n{id}");
-        let (master_settings, slave_settings) =
-            ([("haSlaves", "127.0.0.1")], [("brokerRole", "SLAVE"), ("brokerId", &*broker_id)]);
+        let master_settings = [("haSlaves", "127.0.0.1")];
+        let slave_settings = [("brokerRole", "SLAVE"), ("brokerId", &*broker_id)];
         let raft_settings = [
             ("enableDLegerCommitLog", "true"),
             ("dLegerGroup", &*shared_name),
@@ -168,8 +169,8 @@ impl Processes {
         let is_overridden = |key: &str| common.clone().any(|(common_key, _)| common_key == key);
         let generated = base_settings.iter().chain(role_settings).copied().filter(|(key, _)| !is_overridden(key));
         security::write_config(&file, &comment, generated.chain(common.clone()))?;
-        let (file, origin) =
-            (file.display().to_string(), self.playground.split("/#").next().unwrap_or_default().to_owned());
+        let file = file.display().to_string();
+        let origin = self.playground.split("/#").next().unwrap_or_default().to_owned();
         self.start(name, Some(id), &["broker", "--config", &file, "--origin", &origin]).await.map(drop)
     }
 
@@ -234,7 +235,8 @@ impl Processes {
     /// Returns the cluster state that `--json` prints.
     pub(crate) fn state(&self) -> Value {
         let brokers = self.running.iter().filter_map(|process| {
-            let (id, name) = (process.id?, process.name.split("-slave-").next());
+            let id = process.id?;
+            let name = process.name.split("-slave-").next();
             let (name, role) = match name.and_then(|name| name.rsplit_once("-n")) {
                 // Report every Raft node as a follower for now. `find_leaders` later asks a NameServer which node is
                 // the leader.
@@ -250,7 +252,8 @@ impl Processes {
 
     /// Writes the cluster state to [`STATE_FILE`] atomically.
     pub(crate) fn write_state(&self) -> Result<(), CommandError> {
-        let (file, new) = (self.dir.join(STATE_FILE), self.dir.join("cluster.json.new"));
+        let file = self.dir.join(STATE_FILE);
+        let new = self.dir.join("cluster.json.new");
         let written = std::fs::write(&new, self.state().to_string()).and_then(|()| std::fs::rename(&new, &file));
         written.map_err(|error| super::dir_error("write", &file, &error))
     }

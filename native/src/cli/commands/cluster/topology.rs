@@ -100,10 +100,11 @@ impl Topology {
     }
 
     fn apply(&mut self, text: &str, path: &Path) -> Result<Vec<String>, Vec<String>> {
-        let (mut errors, mut lines) = (Vec::new(), text.lines().map(str::to_owned).collect::<Vec<_>>());
+        let mut errors = Vec::new();
+        let mut lines = text.lines().map(str::to_owned).collect::<Vec<_>>();
         for property in properties(text) {
-            let (key, location) =
-                (file::canonical_key::<BrokerSchema>(&property.key), format!("{}:{}", path.display(), property.line));
+            let key = file::canonical_key::<BrokerSchema>(&property.key);
+            let location = format!("{}:{}", path.display(), property.line);
             if let Some((_, min, max, count)) = COUNTS.iter().find(|(name, ..)| file::is_same_key(name, key)) {
                 match file::bare_value(&property.value).parse() {
                     Ok(number) if (*min..=*max).contains(&number) => *count(self) = number,

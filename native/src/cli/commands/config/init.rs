@@ -56,7 +56,9 @@ impl Init {
     }
 
     fn create(&self, peers: &[(HostName, u16)], names: &[String]) -> Result<(), CommandError> {
-        let (ca_key, key, password) = (KeyPair::generate()?, KeyPair::generate()?, random_hex()?);
+        let ca_key = KeyPair::generate()?;
+        let key = KeyPair::generate()?;
+        let password = random_hex()?;
         let ca = issue::new_ca(&ca_key)?;
         let namesrvs: Vec<_> = peers.iter().map(|(host, port)| host.with_port(*port)).collect();
         let listed: Vec<_> = namesrvs.iter().map(|address| address.strip_suffix(":9876").unwrap_or(address)).collect();

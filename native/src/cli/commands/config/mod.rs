@@ -127,7 +127,8 @@ impl Describe {
             )));
         }
         settings.retain(|setting| self.keys.is_empty() || self.keys.contains(&setting.key));
-        let (mut table, mut rows) = (Table::new(&["BROKER", "SETTING", "SOURCE", "VALUE"]), Vec::new());
+        let mut table = Table::new(&["BROKER", "SETTING", "SOURCE", "VALUE"]);
+        let mut rows = Vec::new();
         for it in &settings {
             table.row([&it.broker, &it.key, &it.source, &it.value].map(Into::into));
             rows.push(json!({ "broker": it.broker, "key": it.key, "value": it.value, "source": it.source }));
@@ -241,7 +242,8 @@ fn show<T: Schema>(resolved: &Resolved<T::Config>) -> Result<(), CommandError> {
     let rows = rows.chain(T::BRIDGE.iter().map(|row| (row.key, (row.get)(&resolved.bridge))));
     let rows: Vec<_> = rows.zip(&resolved.origins).collect();
     let width = |len_of: fn(&(&str, String)) -> usize| rows.iter().map(|(row, _)| len_of(row)).max().unwrap_or(0);
-    let (keys, values) = (width(|(key, _)| key.len()), width(|(_, value)| value.len()).min(40));
+    let keys = width(|(key, _)| key.len());
+    let values = width(|(_, value)| value.len()).min(40);
     for ((key, value), origin) in &rows {
         if !print_line(&format!("{key:keys$}  {value:values$}  {origin}")) {
             break;

@@ -52,7 +52,8 @@ pub(super) async fn forward(
     let client = client_of(peer, &caller);
     let address =
         destination(door, &target, Access::of(&target, &operation), client).await.map_err(ApiError::unavailable)?;
-    (parts.headers, parts.version) = (upstream_headers(&parts.headers, &caller), Version::HTTP_11);
+    parts.headers = upstream_headers(&parts.headers, &caller);
+    parts.version = Version::HTTP_11;
     let body = if let Operation::Send(_) = operation {
         Some(body)
     } else {

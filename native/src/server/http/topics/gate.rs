@@ -53,7 +53,8 @@ impl auth::Gate for Gate<'_> {
     }
 
     fn trusted(&self, bearer: Option<&str>) -> Option<Principal> {
-        let (Self { router, peer, head }, has_users) = (self, self.router.acl.is_enabled());
+        let Self { router, peer, head } = self;
+        let has_users = self.router.acl.is_enabled();
         match bearer {
             Some(token) if !router.is_operator_token(token) => None,
             Some(_) if has_users => Some(Principal::Operator),

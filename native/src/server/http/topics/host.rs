@@ -76,7 +76,8 @@ impl skylark_http::Host for Host {
     }
 
     fn session(&self) -> Session<Self> {
-        let (previous, principal) = (self.peer.state().session.take(), &self.caller.principal);
+        let previous = self.peer.state().session.take();
+        let principal = &self.caller.principal;
         previous.filter(|it| it.conn.principal == *principal && !it.conn.inner.is_closed()).unwrap_or_else(|| {
             let inner = session::Session::open(&self.broker.engine, self.addrs(), principal, None);
             Session::new(inner.replies(), Conn { inner, principal: principal.clone(), last_iteration: 0 })
@@ -88,7 +89,8 @@ impl skylark_http::Host for Host {
     }
 
     async fn submit(&self, conn: &mut Conn, id: i32, request: &Request<'_>) -> Result<(), NotAccepted> {
-        let (engine, is_busy) = (&self.broker.engine, self.broker.engine.is_busy(&mut conn.last_iteration));
+        let engine = &self.broker.engine;
+        let is_busy = self.broker.engine.is_busy(&mut conn.last_iteration);
         // If this future is dropped before it drains the engine, dropping the session does.
         let drain = || async move {
             if is_busy {

@@ -100,7 +100,8 @@ impl Merger {
 
     /// Copies a broker's events to the client. Returns `None` if the stream breaks.
     async fn relay(&self, mut events: Incoming) -> Option<()> {
-        let (mut guard, mut tail) = (None, [0; 2]);
+        let mut guard = None;
+        let mut tail = [0; 2];
         while let Some(chunk) = next_chunk(&mut events).await.ok()? {
             for byte in &chunk[chunk.len().saturating_sub(2)..] {
                 tail = [tail[1], *byte];

@@ -81,7 +81,8 @@ impl Topics {
     }
 
     async fn serve(&self, gate: &Gate<'_>, request: Request<Incoming>) -> Result<Response, ApiError> {
-        let ((parts, body), peer) = (request.into_parts(), gate.peer);
+        let (parts, body) = request.into_parts();
+        let peer = gate.peer;
         let request = params::parse(&parts, peer.state().has_upload)?;
         match self {
             Self::None => Err(ApiError::not_found(GATEWAY_REFUSAL)),
@@ -96,9 +97,11 @@ impl Topics {
                 }
             }
             Self::Broker(broker) => {
-                let (caller, acl) = (gate.authenticate(&parts.headers).await?, Arc::clone(&gate.router.acl));
+                let caller = gate.authenticate(&parts.headers).await?;
+                let acl = Arc::clone(&gate.router.acl);
                 let host = &Host { broker: Arc::clone(broker), peer: Arc::clone(peer), acl, caller };
-                let (shutdown, body) = (broker.shared.changes.subscribe(), Upload(Arc::clone(peer), body));
+                let shutdown = broker.shared.changes.subscribe();
+                let body = Upload(Arc::clone(peer), body);
                 let response = if let ApiRequest::Single(target, Operation::Work(params)) = &request {
                     upload::expect_empty(body).await?;
                     Box::pin(workers::Work { host, headers: &parts.headers, target, params }.serve()).await
@@ -121,8 +124,8 @@ fn spawn_body(host: &Host, response: hyper::Response<skylark_http::Body<Host>>) 
         (head, skylark_http::Body::Full(bytes)) => return Response::from_parts(head, Body::Full(bytes)),
         (head, skylark_http::Body::Stream(chunks, task)) => (head, chunks, task),
     };
-    let (mut response, shutdown) =
-        (Response::from_parts(head, Body::Stream(chunks)), host.broker.shared.changes.subscribe());
+    let mut response = Response::from_parts(head, Body::Stream(chunks));
+    let shutdown = host.broker.shared.changes.subscribe();
     if task.is_event_stream() {
         host.peer.state().stream = Some(shutdown.clone());
         response = response.closing();
@@ -175,14 +178,16 @@ impl Locator<'_> {
         if matches!(operation, Operation::Send(_)) && route.as_ref().is_err_and(ApiError::is_not_found) {
             route = self.route(DEFAULT_TOPIC).await.or(route);
         }
-        let (route, source) = (route?, self.gate.peer.source());
+        let route = route?;
+        let source = self.gate.peer.source();
         let choice =
             placement::choose(&route, &target.topic, Access::of(target, operation), source.addrs.peer.port().into())?;
         Ok(placement::redirect(&route, &choice.broker, source.is_tls, target))
     }
 
     async fn route(&self, topic: &str) -> Result<TopicRoute, ApiError> {
-        let (request, engine) = (route_request(topic), &self.session.engine);
+        let request = route_request(topic);
+        let engine = &self.session.engine;
         self.caller.permit(self.gate.router.acl.access().as_deref(), || engine.clock().now().wall, &request)?;
         let (_, reply) = self.session.submit(&request, || async { engine.with_machine(|_, _| ()) }).await?;
         match reply.await.map_err(|_| ApiError::revoked())? {
@@ -207,7 +212,8 @@ impl BrokerTopics {
     /// The engine's events must be passed to `changes`.
     pub(crate) fn new(engine: &Arc<Engine<FileBroker>>, forwarder: Arc<Forwarder>, changes: Changes) -> Arc<Self> {
         let name = engine.read(|broker| broker.config().name.clone());
-        let (routes, (watches, rotation)) = (Arc::clone(&forwarder.directory), Default::default());
+        let routes = Arc::clone(&forwarder.directory);
+        let (watches, rotation) = Default::default();
         Arc::new(Self {
             engine: Arc::clone(engine),
             shared: Shared::new(name, changes),

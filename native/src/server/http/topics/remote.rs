@@ -89,8 +89,8 @@ impl Remotes {
 
     fn spawn(&mut self, name: &str, position: Position, events: Option<Events>) {
         self.followed.insert(position.scope);
-        let (origin, updates) =
-            (Arc::clone(&self.origin), self.updates.get_or_insert_with(|| mpsc::channel(1)).0.clone());
+        let origin = Arc::clone(&self.origin);
+        let updates = self.updates.get_or_insert_with(|| mpsc::channel(1)).0.clone();
         let reader = RemoteReader { origin, name: name.into(), position, updates, outage: None };
         self.tasks.spawn(reader.run(events, self.names.clone()));
     }
@@ -113,7 +113,8 @@ impl remote::Remotes<Charge> for Remotes {
             Some(Start::Time(time)) => time.0,
             Some(Start::Last) => position.as_of,
         };
-        let (names, origin) = (self.current_names()?, &self.origin);
+        let names = self.current_names()?;
+        let origin = &self.origin;
         let starts = names.iter().map(|name| async move {
             // The brokers' clocks may differ, so the time is used only if the broker does not report its end.
             if matches!(from, Some(Start::Last))
@@ -206,7 +207,8 @@ impl RemoteReader {
         let mut events = if let Some(events) = events { events } else { self.resume().await? };
         loop {
             let event = events.next().await?;
-            (self.position, self.outage) = (event.position.clone(), None);
+            self.position = event.position.clone();
+            self.outage = None;
             // The stream aborts this task when it ends.
             let _ = self.updates.send(Update::Event(Arc::clone(&self.name), event)).await;
         }
@@ -252,7 +254,8 @@ impl Events {
     /// Returns the next event. An `end` event is an error.
     async fn next(&mut self) -> Result<Box<RemoteEvent>, Failure> {
         const NO_MEMORY: &str = "its next message exceeds the free buffer memory; if this persists, use ?broker=NAME";
-        let (mut bytes, mut charge) = (BytesMut::new(), self.peer.charge(0).ok_or(NO_MEMORY)?);
+        let mut bytes = BytesMut::new();
+        let mut charge = self.peer.charge(0).ok_or(NO_MEMORY)?;
         while !bytes.ends_with(b"\n\n") {
             if self.chunk.is_empty() {
                 self.chunk = next_chunk(&mut self.body).await?.ok_or(CLOSED)?;

@@ -40,7 +40,8 @@ pub(super) enum OpenError {
 
 impl StreamClient {
     pub fn new(forwarder: &Arc<Forwarder>, peer: &Arc<Peer>, caller: &Caller, headers: &HeaderMap) -> Self {
-        let (client, headers) = (client_of(peer, caller), upstream_headers(headers, caller));
+        let client = client_of(peer, caller);
+        let headers = upstream_headers(headers, caller);
         Self { forwarder: Arc::clone(forwarder), peer: Arc::clone(peer), client, headers }
     }
 

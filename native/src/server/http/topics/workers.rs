@@ -84,7 +84,8 @@ impl Work<'_> {
     }
 
     async fn receive(&self, options: &Receive) -> Result<Response, ApiError> {
-        let (host, own) = (self.host, &self.host.shared().name);
+        let host = self.host;
+        let own = &self.host.shared().name;
         let wait_ms = host.caller.remaining_ms(host.now().wall).min(options.wait_ms as u64);
         let deadline = Instant::now() + Duration::from_millis(wait_ms);
         let pause_ms =
@@ -97,9 +98,11 @@ impl Work<'_> {
                 .map(|route| read_brokers(&route))
                 .filter(|it| !it.is_empty())
                 .unwrap_or_else(|| vec![own.clone()]);
-            let (first, is_alone) = (host.broker.rotation.first(names.len()), names == [own.as_str()]);
+            let first = host.broker.rotation.first(names.len());
+            let is_alone = names == [own.as_str()];
             names.rotate_left(first);
-            let (mut warnings, mut idle) = (Vec::new(), Vec::new());
+            let mut warnings = Vec::new();
+            let mut idle = Vec::new();
             let take = Receive { wait_ms: if is_alone { pause_ms() } else { 0 }, ..options.clone() };
             for name in &names {
                 match self.receive_from(name, &take).await {
@@ -135,7 +138,8 @@ impl Work<'_> {
         } else if host.broker.rotation.silent().contains_key(name) {
             return Err(silent(name));
         } else {
-            let (Receive { max, wait_ms, tags }, path) = (options, target.uri.split('?').next().unwrap_or_default());
+            let Receive { max, wait_ms, tags } = options;
+            let path = target.uri.split('?').next().unwrap_or_default();
             let mut uri = format!("{path}?max={max}&waitMs={wait_ms}");
             uri.extend(params.lease_ms.map(|ms| format!("&leaseMs={ms}")));
             uri.extend(tags.iter().map(|tag| format!("&tag={}", encode(tag))));
@@ -150,10 +154,8 @@ impl Work<'_> {
             return Ok(Some(response));
         }
         // Reading the body lets the connection serve the next request.
-        let (status, body) = (
-            response.status(),
-            timeout(TIMEOUT, read_error(response.into_body())).await.ok().flatten().unwrap_or_default(),
-        );
+        let status = response.status();
+        let body = timeout(TIMEOUT, read_error(response.into_body())).await.ok().flatten().unwrap_or_default();
         if status == StatusCode::OK {
             return Ok(None);
         }

@@ -54,7 +54,8 @@ impl SendMessage {
         let queues = producer.queues(&self.topic).await?;
         let queue = queues.into_iter().find(|at| *at.broker == **broker && self.qid.is_none_or(|id| id == at.id));
         queue.map(Some).ok_or_else(|| {
-            let (topic, id) = (&self.topic, self.qid.map(|id| format!(" {id}")).unwrap_or_default());
+            let topic = &self.topic;
+            let id = self.qid.map(|id| format!(" {id}")).unwrap_or_default();
             CommandError::Failed(format!(
                 "topic {topic} has no writable queue{id} on {broker}; see `skylark topic describe {topic}`"
             ))

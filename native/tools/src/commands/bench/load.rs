@@ -83,7 +83,8 @@ impl Load {
         let Some(group) = &resources.group else { return Ok(()) };
         for (index, client) in consumers.iter().enumerate() {
             // A fixed assignment keeps rebalances out of the measurement.
-            let (queues, members) = (queues.clone(), consumers.len());
+            let queues = queues.clone();
+            let members = consumers.len();
             let is_own = move |queue: &MessageQueue| queues.binary_search(queue).unwrap_or(0) % members == index;
             let builder = client.consumer(group, &resources.topic).tags(&resources.run_name).from(StartFrom::Last);
             let builder =
@@ -101,9 +102,11 @@ impl Load {
         stop: &mut ShutdownSignal,
     ) -> BenchReport {
         let run = Arc::new(Run::new(options, resources));
-        let (size, brokers) = (pluralize(options.size, "byte"), pluralize(resources.broker_count(), "broker"));
+        let size = pluralize(options.size, "byte");
+        let brokers = pluralize(resources.broker_count(), "broker");
         eprint_line!("sending messages of {size} to topic {} on {brokers}", escape::line(&resources.topic));
-        let (mut senders, mut receivers) = (JoinSet::new(), JoinSet::new());
+        let mut senders = JoinSet::new();
+        let mut receivers = JoinSet::new();
         for (number, consumer) in (self.producers.len()..).zip(self.consumers.drain(..)) {
             receivers.spawn_on(receive(run.clone(), consumer), self.threads.of(number));
         }
@@ -131,7 +134,8 @@ impl Load {
         run.permits.close();
         tokio::join!(senders.shutdown(), receivers.shutdown());
         let mut report = std::mem::take(&mut *run.report());
-        (report.ending, report.unanswered) = (ending, run.in_flight.load(Ordering::Relaxed));
+        report.ending = ending;
+        report.unanswered = run.in_flight.load(Ordering::Relaxed);
         report
     }
 
@@ -252,7 +256,8 @@ impl Run {
         let mut body = vec![0; options.size];
         let _ = getrandom::fill(&mut body);
         let body: Vec<u8> = body.into_iter().map(|byte| b'a' + byte % 26).collect();
-        let (report, start) = (Mutex::default(), Instant::now());
+        let report = Mutex::default();
+        let start = Instant::now();
         let measure_from = start + options.warm_up;
         Self {
             template: OutgoingMessage::new(&resources.topic, body).tag(&resources.run_name),
@@ -309,12 +314,14 @@ impl Run {
 
     /// Waits until the consumers have every stored message, or have received nothing for `timeout`.
     async fn drain(&self, timeout: Duration) {
-        let (mut outstanding, mut progress_at) = (u64::MAX, Instant::now());
+        let mut outstanding = u64::MAX;
+        let mut progress_at = Instant::now();
         while outstanding > 0 && progress_at.elapsed() < timeout {
             tokio::time::sleep(POLL_INTERVAL).await;
             let remaining = self.report().outstanding();
             if remaining < outstanding {
-                (outstanding, progress_at) = (remaining, Instant::now());
+                outstanding = remaining;
+                progress_at = Instant::now();
             }
         }
         self.report().missing = outstanding;

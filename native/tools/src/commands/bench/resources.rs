@@ -47,7 +47,8 @@ impl BenchResources {
         let run_name = format!("skylark-bench-{:016x}", skylark_client::internal::seed());
         let topic = options.topic.clone().unwrap_or_else(|| run_name.clone());
         let group = (options.consumers > 0).then(|| options.group.clone().unwrap_or_else(|| run_name.clone()));
-        let (namesrvs, credentials) = (options.cluster.namesrv.clone(), options.cluster.auth.credentials()?);
+        let namesrvs = options.cluster.namesrv.clone();
+        let credentials = options.cluster.auth.credentials()?;
         let mut resources = Self {
             run_name,
             topic,
@@ -89,7 +90,8 @@ impl BenchResources {
 
     /// Returns the masters of the user's topic, or all masters if the topic is temporary.
     async fn find_masters(&self) -> Result<OrdMap<String, String>, CommandError> {
-        let (admin, topic) = (self.client.admin(), &self.topic);
+        let admin = self.client.admin();
+        let topic = &self.topic;
         let brokers = match self.temporary_topic() {
             Some(_) => admin.clusters().await?.brokers,
             None => match admin.route(topic).await {

@@ -16,8 +16,8 @@ pub(super) struct Threads(Vec<(Handle, oneshot::Sender<()>)>);
 impl Threads {
     pub(super) fn start(clients: usize) -> io::Result<Self> {
         let start = |_| {
-            let (runtime, (running, stopped)) =
-                (Builder::new_current_thread().enable_all().build()?, oneshot::channel());
+            let runtime = Builder::new_current_thread().enable_all().build()?;
+            let (running, stopped) = oneshot::channel();
             let handle = runtime.handle().clone();
             std::thread::Builder::new().spawn(move || runtime.block_on(stopped))?;
             Ok((handle, running))

@@ -178,7 +178,8 @@ impl ListDeadLetters {
         for queue in &queues {
             by_group.entry(&queue.group).or_default().push(queue);
         }
-        let (mut groups, mut table) = (Vec::new(), Table::new(&["GROUP", "PENDING", "RESENT", "NEWEST"]));
+        let mut groups = Vec::new();
+        let mut table = Table::new(&["GROUP", "PENDING", "RESENT", "NEWEST"]);
         for (group, queues) in by_group {
             let pending = count(queues.iter().copied(), false);
             let dismissed = count_dismissed(queues.iter().copied());
@@ -199,8 +200,10 @@ impl ListDeadLetters {
     async fn list_messages(&self, cluster: &Cluster, group: &str) -> Result<(), CommandError> {
         let queues = group_queues(cluster, group).await?;
         let selections = self.filter.select(cluster, &queues, self.include_resent).await?;
-        let (limit, total) = (self.limit as usize, selections.iter().map(Selection::count).sum::<u64>());
-        let (mut messages, read) = (Vec::new(), Counter::new(0));
+        let limit = self.limit as usize;
+        let total = selections.iter().map(Selection::count).sum::<u64>();
+        let mut messages = Vec::new();
+        let read = Counter::new(0);
         let reading = async {
             for selection in &selections {
                 let end = messages.len() + limit;
@@ -220,7 +223,8 @@ impl ListDeadLetters {
         let brokers = broker_names(cluster);
         let mut json =
             json!({ "group": group, "pending": pending, "resent": resent, "messages": messages, "brokers": brokers });
-        (json["dismissed"], json["selected"]) = (count_dismissed(&queues).into(), total.into());
+        json["dismissed"] = count_dismissed(&queues).into();
+        json["selected"] = total.into();
         self.scope.report(cluster, json, || {
             self.print_messages(&messages);
             if messages.len() == limit && total > u64::from(self.limit) {
@@ -247,7 +251,8 @@ impl ListDeadLetters {
             });
             let resent = if message["dismissed"] == true { "dismissed".into() } else { message["resent"].to_string() };
             let age = Cell::age(message["storedAt"].as_i64().unwrap_or(0));
-            let (attempts, reason) = (message["attempts"].as_u64().unwrap_or(0).into(), reason.as_deref().into());
+            let attempts = message["attempts"].as_u64().unwrap_or(0).into();
+            let reason = reason.as_deref().into();
             let cells = [resent.into(), text("id"), text("topic"), text("tag"), text("keys"), age];
             let cells = cells.into_iter().chain([attempts, text("consumer"), reason, body.into()]);
             table.row(cells.skip(skipped));
@@ -257,7 +262,8 @@ impl ListDeadLetters {
 }
 
 fn message_json(message: &DeadLetter<'_>, max_body: usize) -> Value {
-    let (record, body) = (&message.record, message.body());
+    let record = &message.record;
+    let body = message.body();
     let text = body.as_deref().and_then(|body| std::str::from_utf8(body).ok());
     json!({
         "id": message.id(),
@@ -284,7 +290,8 @@ fn message_json(message: &DeadLetter<'_>, max_body: usize) -> Value {
 impl Export {
     async fn run(self) -> Result<(), CommandError> {
         let cluster = self.scope.discover_all(&self.brokers.names, None).await?;
-        let (queues, written) = (group_queues(&cluster, self.group.get()).await?, Counter::new(0_u64));
+        let queues = group_queues(&cluster, self.group.get()).await?;
+        let written = Counter::new(0_u64);
         let write = |message: DeadLetter<'_>| {
             let mut json = message_json(&message, usize::MAX);
             if json["body"].is_null() {
@@ -305,11 +312,13 @@ impl Export {
 
 impl Dismiss {
     async fn run(self) -> Result<(), CommandError> {
-        let (group, dry_run) = (self.group.get(), self.confirmation.dry_run);
+        let group = self.group.get();
+        let dry_run = self.confirmation.dry_run;
         let cluster = self.scope.discover(&self.brokers.names, None).await?;
         let queues = group_queues(&cluster, group).await?;
         let selections = self.targets.select(&self.scope, &cluster, (group, "dismissed"), &queues, false).await?;
-        let (selected, mut dismissed) = (selections.iter().map(Selection::count).sum(), 0);
+        let selected = selections.iter().map(Selection::count).sum();
+        let mut dismissed = 0;
         let effect = |count: u64| format!("{} of group {group}", pluralize(count, "dead letter"));
         if selected > 0 && !dry_run {
             self.confirmation.ask(&format!("This dismisses {}, without delivery.", effect(selected)), group)?;
@@ -329,7 +338,8 @@ impl Resend {
         let selections =
             self.targets.select(&self.scope, &cluster, (group, "resent"), &queues, self.include_resent).await?;
         let selected: u64 = selections.iter().map(Selection::count).sum();
-        let (dry_run, progress) = (self.confirmation.dry_run, ResendProgress::default());
+        let dry_run = self.confirmation.dry_run;
+        let progress = ResendProgress::default();
         let effect = |count: u64| format!("{} to group {group}", pluralize(count, "dead letter"));
         if selected > 0 && !dry_run {
             let audience = if group.starts_with(BRIDGE_GROUP_PREFIX) {
@@ -340,7 +350,8 @@ impl Resend {
             self.confirmation.ask(&format!("This resends {}. {audience}", effect(selected)), group)?;
             self.resend(&cluster, &selections, &progress, selected).await?;
         }
-        let (resent, is_interrupted) = (progress.total(), progress.stop.get() && progress.total() < selected);
+        let resent = progress.total();
+        let is_interrupted = progress.stop.get() && progress.total() < selected;
         let json = json!({
             "group": group,
             "dryRun": dry_run,

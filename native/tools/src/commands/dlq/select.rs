@@ -59,7 +59,9 @@ impl Filter {
         }
         let [since, until] = [self.from, self.to].map(|time| time.map(|at| at.0));
         let filter = DeadLetterFilter { key: self.key.clone(), reason: self.reason.clone(), since, until };
-        let (read, total, mut selections) = (Cell::new(0), count(queues, include_resent), Vec::new());
+        let read = Cell::new(0);
+        let total = count(queues, include_resent);
+        let mut selections = Vec::new();
         let search = async {
             for queue in queues {
                 selections.push(
@@ -93,7 +95,8 @@ impl Targets {
             return Ok(selections);
         }
         let ids: OrdSet<String> = self.id.iter().map(|id| id.trim().into()).collect();
-        let (read, total) = (Cell::new(0), count(queues, true));
+        let read = Cell::new(0);
+        let total = count(queues, true);
         let search = cluster.find_dead_letters(queues, &ids, include_resent, || read.set(read.get() + 1));
         let (selections, found) = with_progress(search, || format!("searched {} of {total}", read.get())).await;
         scope.check_plan(cluster, true)?;

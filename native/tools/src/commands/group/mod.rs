@@ -420,7 +420,8 @@ fn attributes(group: &GroupState) -> OrdMap<&str, &str> {
 /// Formats one setting of a group. If the brokers disagree, lists the value on each of them. A broker without the group
 /// would create it with the defaults.
 fn setting(cluster: &Cluster, group: &GroupState, format: fn(&GroupConfig) -> String) -> Option<String> {
-    let (brokers, defaults) = (broker_names(cluster), GroupConfig::new(&group.name));
+    let brokers = broker_names(cluster);
+    let defaults = GroupConfig::new(&group.name);
     let value = |broker: &&str| format(group.configs.get(*broker).unwrap_or(&defaults));
     let first = format(group.configs.values().next()?);
     if brokers.iter().all(|broker| value(broker) == first) {
@@ -473,7 +474,8 @@ fn print_group(cluster: &Cluster, group: &GroupState, diagnosis: &GroupDiagnosis
     if let Some(names) = join(group.differences(&broker_names(cluster)).iter().map(|it| &*it.property)) {
         summary.field("Differs in", Cell::from(names).tone(Tone::Warning));
     }
-    let (activity, (fault, remedy)) = (&diagnosis.activity, diagnosis.explain());
+    let activity = &diagnosis.activity;
+    let (fault, remedy) = diagnosis.explain();
     for (label, count) in [("Failures", activity.failures), ("Retrying", activity.retrying)] {
         summary.field(label, count.map_or_else(|| "unknown".into(), |count| total(cluster, count)));
     }
@@ -538,7 +540,8 @@ impl Reset {
             return Err(CommandError::Usage(escape::line(&reason)));
         }
         let effect = |queues: &[QueueReset]| {
-            let ((replayed, skipped), queues) = (count_moves(queues), describe_queues(&group, queues));
+            let (replayed, skipped) = count_moves(queues);
+            let queues = describe_queues(&group, queues);
             format!("{queues} of group {name}: {} to replay, {skipped} to skip", pluralize(replayed, "message"))
         };
         let Confirmation { yes, dry_run } = self.confirmation;
@@ -588,7 +591,8 @@ fn print_resets(group: &GroupState, queues: &[QueueReset]) {
     let mut table = Table::new(&["TOPIC", "BROKER", "QUEUE", "OFFSET", "NEW-OFFSET", "REPLAY", "SKIP"]);
     for at in queues {
         let (replayed, skipped) = count_moves(std::slice::from_ref(at));
-        let (topic, broker) = ((&at.topic).into(), (&at.broker).into());
+        let topic = (&at.topic).into();
+        let broker = (&at.broker).into();
         let position = [at.queue.into(), at.from, at.to];
         let [queue, from, to] = position.map(|value| Cell::from((!covers_all_lite_topics(group, at)).then_some(value)));
         table.row([topic, broker, queue, from, to, replayed.into(), skipped.into()]);
@@ -632,8 +636,9 @@ impl DeleteGroup {
         self.confirmation.ask(&format!("This deletes {effect}."), name)?;
         let dry_run = self.confirmation.dry_run;
         let mut json = summary_json(&group, None, &dead_letters);
-        (json["dryRun"], json["retries"], json["brokers"]) =
-            (dry_run.into(), retries.into(), broker_names(&cluster).into());
+        json["dryRun"] = dry_run.into();
+        json["retries"] = retries.into();
+        json["brokers"] = broker_names(&cluster).into();
         if !dry_run {
             cluster.delete_group(name).await;
         }

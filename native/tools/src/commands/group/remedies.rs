@@ -53,7 +53,9 @@ pub(super) struct Unsubscribe {
 
 impl Skip {
     pub(super) async fn run(self) -> Result<(), CommandError> {
-        let (name, topic, id) = (self.group.get(), &*self.topic, self.queue);
+        let name = self.group.get();
+        let topic = &*self.topic;
+        let id = self.queue;
         let cluster = self.scope.discover(std::slice::from_ref(&self.broker), None).await?;
         let group = find_group(&cluster, name).await?;
         self.scope.check_plan(&cluster, false)?;
@@ -67,8 +69,8 @@ impl Skip {
             )))
         };
         let has_lag = group.queues.iter().any(|it| it.topic == topic && it.queue == id && it.lag() > 0);
-        let (broker, queue) =
-            (cluster.brokers().pop().filter(|_| has_lag).ok_or_else(missing)?, QueueRef { topic, queue_id: id });
+        let broker = cluster.brokers().pop().filter(|_| has_lag).ok_or_else(missing)?;
+        let queue = QueueRef { topic, queue_id: id };
         let offset = cluster.next_offset(broker, name, queue).await?;
         let (bytes, _) = cluster.pull(broker, queue, offset..offset + 1).await?;
         let record = parse_records(&bytes)?
@@ -86,7 +88,8 @@ impl Skip {
             table.field("Body", body.as_deref().unwrap_or("(binary)"));
             table.print();
         }
-        let (effect, dry_run) = (format!("1 message to the dead letters of group {name}"), self.confirmation.dry_run);
+        let effect = format!("1 message to the dead letters of group {name}");
+        let dry_run = self.confirmation.dry_run;
         let repeats = cluster.skip_repeats(broker, name, queue, offset).await?;
         let cost = match repeats {
             0 => String::new(),
@@ -112,7 +115,8 @@ impl Skip {
 
 impl Unsubscribe {
     pub(super) async fn run(self) -> Result<(), CommandError> {
-        let (name, topic) = (self.group.get(), &*self.topic);
+        let name = self.group.get();
+        let topic = &*self.topic;
         let cluster = self.scope.discover_all(&[], Some(topic)).await?;
         let group = find_group(&cluster, name).await?;
         self.scope.check_plan(&cluster, false)?;
@@ -123,8 +127,9 @@ impl Unsubscribe {
             return refuse(format!("has no offsets in {topic}; see `skylark group describe {name}`"));
         }
         let queues = || group.queues.iter().filter(|it| retried_topic(&it.topic, name).unwrap_or(&it.topic) == topic);
-        let (count, lag, dry_run) =
-            (queues().count(), queues().map(QueueLag::lag).sum::<u64>(), self.confirmation.dry_run);
+        let count = queues().count();
+        let lag = queues().map(QueueLag::lag).sum::<u64>();
+        let dry_run = self.confirmation.dry_run;
         let effect = format!(
             "the offsets of group {name} in {} of {topic}, with {}",
             pluralize(count, "queue"),

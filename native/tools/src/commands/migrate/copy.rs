@@ -31,7 +31,8 @@ const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 pub(super) type Lanes = OrdMap<String, Vec<LaneSummary>>;
 
 pub(super) async fn run(migration: &Migration, plan: &Plan, moved: &Moved, report: &mut Report<'_>) -> Result<Lanes> {
-    let (mut rest, mut lanes) = (&plan.topics[..], Lanes::new());
+    let mut rest = &plan.topics[..];
+    let mut lanes = Lanes::new();
     let destination = &migration.destination;
     let mut disk_limit = Box::pin(disk_watch::wait_for_limit(&destination.masters, async |master, request| {
         destination.cluster.request(&master.broker, request).await
@@ -71,7 +72,8 @@ pub(super) async fn can_keep_times(Migration { destination, .. }: &Migration, re
     // The times need the same permission as an import, and an empty import stores nothing.
     let import = Request::Admin(Admin::ImportRecords { source: "migrate", drain: None, records: Body(&[]) });
     for (name, master) in &destination.masters {
-        let (cluster, broker) = (&destination.cluster, &master.broker);
+        let cluster = &destination.cluster;
+        let broker = &master.broker;
         let remedy = if let Err(Refused(Code::NO_PERMISSION, _)) = cluster.request(broker, &import).await {
             "use a super user"
         } else {
@@ -94,7 +96,8 @@ fn start_bridge(
     moved: &Moved,
     keeps_times: bool,
 ) -> Result<RunningBridge> {
-    let (local, remote) = (&destination.connection, &source.connection);
+    let local = &destination.connection;
+    let remote = &source.connection;
     let config = BridgeConfig {
         inbound: topics.iter().map(|topic| Ok(Mapping::parse(&topic.name)?)).collect::<Result<_>>()?,
         standalone: true,
@@ -110,12 +113,16 @@ fn start_bridge(
 
 /// `later` and `total` are the numbers of messages in the later batches and in all batches.
 async fn wait_for_copies(bridge: &RunningBridge, topics: &[TopicPlan], (later, total): (u64, u64)) -> Result<()> {
-    let (mut printed_at, mut advanced_at) = (Instant::now(), Instant::now());
-    let (mut finished, mut least_remaining) = (OrdSet::new(), u64::MAX);
+    let mut printed_at = Instant::now();
+    let mut advanced_at = Instant::now();
+    let mut finished = OrdSet::new();
+    let mut least_remaining = u64::MAX;
     while finished.len() < topics.len() {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let (status, lanes) = (bridge.status(), lanes_of(bridge));
-        let (mut remaining, mut blocked) = (later, None);
+        let status = bridge.status();
+        let lanes = lanes_of(bridge);
+        let mut remaining = later;
+        let mut blocked = None;
         for (topic, status) in topics.iter().zip(status.topics) {
             let (behind, has_grown) = progress(topic, lanes.get(&topic.name).map_or(&[], Vec::as_slice));
             // A topic with running producers may never be synced.
@@ -127,7 +134,8 @@ async fn wait_for_copies(bridge: &RunningBridge, topics: &[TopicPlan], (later, t
             remaining += behind;
         }
         if remaining < least_remaining {
-            (least_remaining, advanced_at) = (remaining, Instant::now());
+            least_remaining = remaining;
+            advanced_at = Instant::now();
         } else if let Some((topic, cause)) = blocked.as_ref().filter(|_| advanced_at.elapsed() > STALL_TIMEOUT) {
             let cause = cause.trim_end_matches("; the bridge keeps retrying");
             return Err(CommandError::Failed(format!("cannot copy topic {topic}: {cause}; then repeat the command")));
@@ -145,7 +153,8 @@ async fn wait_for_copies(bridge: &RunningBridge, topics: &[TopicPlan], (later, t
 
 /// Returns the number of planned messages that are not copied yet, and whether any newer message is.
 fn progress(topic: &TopicPlan, lanes: &[LaneSummary]) -> (u64, bool) {
-    let (mut behind, mut has_grown) = (total(std::slice::from_ref(topic)), false);
+    let mut behind = total(std::slice::from_ref(topic));
+    let mut has_grown = false;
     for LaneSummary { queue, offset, .. } in lanes {
         if let (Some(planned), Some(offset)) = (topic.queues.get(&(queue.broker.clone(), queue.id)), *offset) {
             behind -= count(&(planned.start..planned.end.min(offset as i64)));

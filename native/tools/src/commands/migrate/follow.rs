@@ -38,7 +38,8 @@ pub(super) fn follow_topic(before: &Value, source: &TopicConfig, config: &mut To
     let mut settings = topic_settings(config);
     merge(before, &topic_settings(source), &mut settings);
     if settings["readQueueNums"] != config.read_queues {
-        (config.read_queues, config.write_queues) = (source.read_queues, source.write_queues);
+        config.read_queues = source.read_queues;
+        config.write_queues = source.write_queues;
     }
     config.order = settings["order"] == true;
     config.attributes.retain(|(key, value)| is_state_attribute(key, value));

@@ -43,7 +43,8 @@ pub(super) fn plan(Migration { source, destination, saved, .. }: &Migration, pla
         for (name, config) in &plan.groups {
             // The source broker with the same name takes precedence.
             let config = source.masters.get(broker).and_then(|master| master.groups.get(name)).unwrap_or(config);
-            let (mut wanted, existing) = (source_rules.settings(config), master.groups.get(name));
+            let mut wanted = source_rules.settings(config);
+            let existing = master.groups.get(name);
             let current = rules.settings(existing.unwrap_or(config));
             let mut planned = current.clone();
             match baseline(&saved.followed.groups, name, broker) {
@@ -63,7 +64,8 @@ pub(super) fn plan(Migration { source, destination, saved, .. }: &Migration, pla
                     }
                 }
             }
-            let (name, broker) = (name.clone(), broker.clone());
+            let name = name.clone();
+            let broker = broker.clone();
             groups.push(GroupPlan { name, broker, is_new: existing.is_none(), source: wanted, current, planned });
         }
     }

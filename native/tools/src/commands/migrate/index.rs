@@ -61,7 +61,8 @@ impl<'a> TopicIndex<'a> {
     /// Reads the destination as it was at the start of the run.
     pub(super) async fn read(migration: &'a Migration, topic: &'a TopicPlan) -> Result<Self> {
         let lane = |queue: &QueueId| (inbound_lane_id(&migration.name, &topic.name, &queue.0, queue.1), queue.clone());
-        let (lanes, saved) = (topic.queues.keys().map(lane).collect(), migration.saved.topics.get(&topic.name));
+        let lanes = topic.queues.keys().map(lane).collect();
+        let saved = migration.saved.topics.get(&topic.name);
         let mut index =
             Self { topic, saved, lanes, queues: OrdMap::new(), spans: OrdMap::new(), projected: OrdMap::new() };
         // Other source queues have other lanes.
@@ -83,7 +84,8 @@ impl<'a> TopicIndex<'a> {
         self.spans.retain(|queue, _| stamps.contains_key(queue));
         for (queue, stamp) in &stamps {
             let known = self.queues.get(queue).copied().unwrap_or_default();
-            let (mut spans, mut unread) = (self.spans.remove(queue).unwrap_or_default(), stamp.offsets());
+            let mut spans = self.spans.remove(queue).unwrap_or_default();
+            let mut unread = stamp.offsets();
             if known.is_unchanged(*stamp) || destination.continues(&self.topic.name, queue, known, &unread).await? {
                 unread.start = unread.start.max(known.end);
                 spans = spans.into_iter().filter_map(|span| span.retained_from(stamp.start)).collect();
@@ -133,7 +135,8 @@ impl<'a> TopicIndex<'a> {
     ) -> Result<i64> {
         let mut probe = within.end - 1;
         while !within.is_empty() {
-            let (mut copy, next) = (None, probe + 1);
+            let mut copy = None;
+            let next = probe + 1;
             cluster.scan(&self.topic.name, queue, probe..next, |record| copy = self.span_of(record)).await?;
             within = if copy.is_some_and(|copy| span.is_aligned_with(copy)) {
                 next..within.end
@@ -153,7 +156,8 @@ impl<'a> TopicIndex<'a> {
 
     /// Returns the topic with only the queues that have changed since the last run or lack a copy, if there are any.
     pub(super) fn changed_part(&self) -> Option<TopicPlan> {
-        let (topic, copies) = (self.topic, self.copies());
+        let topic = self.topic;
+        let copies = self.copies();
         let changed = topic.queues.iter().filter(|(queue, planned)| {
             !Range::is_empty(planned)
                 && (!self.saved_source(queue).is_unchanged(topic.stamps[*queue])
@@ -172,7 +176,8 @@ impl<'a> TopicIndex<'a> {
             if is_reported { 0 } else { count(&(last.unwrap_or(0).max(self.saved_source(queue).end)..planned.start)) }
         });
         if let lost @ 1.. = lost.sum::<u64>() {
-            let (lost, name) = (pluralize(lost, "message"), &self.topic.name);
+            let lost = pluralize(lost, "message");
+            let name = &self.topic.name;
             report.warn(format!("the source deleted {lost} of topic {name} before the copy"));
         }
     }
@@ -199,7 +204,8 @@ impl<'a> TopicIndex<'a> {
             let planned = &self.topic.queues[&queue];
             let source = planned.start.max(offset.unwrap_or(0) as i64).max(self.saved_source(&queue).end);
             let Some(target) = destination.filter(|_| source < planned.end) else { continue };
-            let (stamp, len) = (self.queues.entry(target.clone()).or_default(), planned.end - source);
+            let stamp = self.queues.entry(target.clone()).or_default();
+            let len = planned.end - source;
             self.spans.entry(target).or_default().push(Span { lane, source, destination: stamp.end, len });
             stamp.end += len;
             total += len as u64;
@@ -222,8 +228,11 @@ impl<'a> TopicIndex<'a> {
         moved: &Moved,
         report: &mut Report<'_>,
     ) -> Result<u64> {
-        let (topic, name, copies) = (self.topic, &self.topic.name, self.copies());
-        let (mut missing, mut incomplete) = (0, Vec::new());
+        let topic = self.topic;
+        let name = &self.topic.name;
+        let copies = self.copies();
+        let mut missing = 0;
+        let mut incomplete = Vec::new();
         for (queue @ (broker, id), planned) in &topic.queues {
             let before = missing;
             for gap in copies[queue].gaps(planned) {
@@ -277,7 +286,8 @@ impl<'a> TopicIndex<'a> {
         let copies = self.copies();
         let duplicates = self.topic.queues.iter().map(|(queue, planned)| copies[queue].duplicates(planned)).sum();
         let row = report.topics.entry(name.clone()).or_default();
-        (row.destination, row.duplicates) = (Some(row.source - missing), Some(duplicates));
+        row.destination = Some(row.source - missing);
+        row.duplicates = Some(duplicates);
     }
 
     /// Returns what the next run needs, once the planned messages are copied.
@@ -324,7 +334,8 @@ impl<'a> TopicIndex<'a> {
 impl Copies<'_> {
     /// Returns the parts of `planned` that have no copy.
     fn gaps(&self, planned: &Range<i64>) -> Vec<Range<i64>> {
-        let (mut gaps, mut next) = (Vec::new(), planned.start);
+        let mut gaps = Vec::new();
+        let mut next = planned.start;
         for copied in self.offsets.iter().chain([&(planned.end..planned.end)]) {
             gaps.extend(Some(next..copied.start.min(planned.end)).filter(|gap| !gap.is_empty()));
             next = next.max(copied.end);
@@ -344,7 +355,9 @@ impl Span {
     /// Returns the part of the span at and after a destination offset.
     fn retained_from(self, offset: i64) -> Option<Self> {
         let expired = (offset - self.destination).max(0);
-        let (source, destination, len) = (self.source + expired, self.destination + expired, self.len - expired);
+        let source = self.source + expired;
+        let destination = self.destination + expired;
+        let len = self.len - expired;
         (len > 0).then_some(Self { lane: self.lane, source, destination, len })
     }
 

@@ -211,7 +211,8 @@ impl Inventory {
     }
 
     pub(super) async fn bounds(&self, topic: &str, (broker, queue_id): &QueueId) -> Result<Range<i64>> {
-        let (broker, queue) = (self.broker(broker)?, QueueRef { topic, queue_id: *queue_id });
+        let broker = self.broker(broker)?;
+        let queue = QueueRef { topic, queue_id: *queue_id };
         // A Skylark broker creates its internal topics with their first messages.
         let Some(start) = self.cluster.find(broker, &Request::MinOffset(queue), &[Code::TOPIC_NOT_EXIST]).await? else {
             return Ok(0..0);
@@ -252,7 +253,9 @@ impl Inventory {
         (name, id): &QueueId,
         offsets: Range<i64>,
     ) -> Result<(Vec<u8>, i64)> {
-        let (broker, master, queue) = (self.broker(name)?, &self.masters[name], QueueRef { topic, queue_id: *id });
+        let broker = self.broker(name)?;
+        let master = &self.masters[name];
+        let queue = QueueRef { topic, queue_id: *id };
         let can_pull = master.is_skylark()
             || is_light(topic)
             || master.topics.get(topic).is_some_and(|it| it.perm & READ != 0 && *id < it.read_queues);
@@ -286,8 +289,9 @@ impl Inventory {
     ) -> Result<(Vec<u8>, i64)> {
         let count = (offsets.end - offsets.start).min(PAGE_ENTRIES) as i32;
         let request = Request::Admin(Admin::Queue { topic, queue_id, index: offsets.start, count, group: None });
-        let (entries, mut bytes, mut next) =
-            (self.cluster.request(broker, &request).await?.json()?, Vec::new(), offsets.start);
+        let entries = self.cluster.request(broker, &request).await?.json()?;
+        let mut bytes = Vec::new();
+        let mut next = offsets.start;
         for position in
             entries["queueData"].as_array().into_iter().flatten().map_while(|entry| entry["physicOffset"].as_i64())
         {
@@ -317,7 +321,8 @@ impl Inventory {
 
     /// Returns the topics that a group's connected consumers subscribe to.
     pub(super) async fn subscriptions(&self, group: &str) -> Result<Vec<String>> {
-        let (request, mut topics) = (Request::Admin(Admin::ConsumerConnections { group }), Vec::new());
+        let request = Request::Admin(Admin::ConsumerConnections { group });
+        let mut topics = Vec::new();
         for master in self.masters.values() {
             if let Some(response) = self.cluster.find(&master.broker, &request, &[Code::CONSUMER_NOT_ONLINE]).await? {
                 let info = response.json()?;

@@ -144,14 +144,16 @@ struct Migration {
 impl Migrate {
     pub(crate) async fn run(self) -> Result<()> {
         let ClusterArgs { namesrv, tls, auth } = &self.destination;
-        let (source, destination) = (self.source.connection()?, connection(namesrv, auth.credentials()?, tls)?);
+        let source = self.source.connection()?;
+        let destination = connection(namesrv, auth.credentials()?, tls)?;
         // Lanes belong to a user, and a bridge skips the copies that an earlier migration made under its name.
         let user = destination.endpoint.credentials.as_ref().map_or("", |credentials| &credentials.access_key);
         let default_name = format!("migrate-{:08x}", crc(format!("{} {user}", self.source.from).as_bytes()));
         let name = self.name.clone().unwrap_or(default_name);
         validate_name(&name).map_err(|error| CommandError::Usage(error.0))?;
 
-        let (mut report, mut shutdown) = (Report::new(&self, &name), ShutdownSignal::install()?);
+        let mut report = Report::new(&self, &name);
+        let mut shutdown = ShutdownSignal::install()?;
         let result = tokio::select! {
             result = Box::pin(self.migrate(name, source, destination, &mut report)) => result,
             () = shutdown.wait() => Err(CommandError::Failed("interrupted; repeat the command to continue".into())),
@@ -278,7 +280,8 @@ impl Migration {
         concurrently(indexes.iter_mut().map(|index| index.refresh(&self.destination))).await?;
         let mut lanes = Lanes::new();
         for index in &indexes {
-            let (name, missing) = (&index.topic.name, index.check(self, plan, moved, report).await?);
+            let name = &index.topic.name;
+            let missing = index.check(self, plan, moved, report).await?;
             index.describe(missing, report);
             let bridged = |lane: &LaneSummary| bridged.get(name)?.iter().find(|it| it.queue == lane.queue).cloned();
             let summaries = index.summaries().into_iter().map(|lane| bridged(&lane).unwrap_or(lane));
@@ -289,7 +292,8 @@ impl Migration {
 
     /// Deletes the bridge's consumer group, unless it has dead letters. The lanes remain for the next run.
     async fn remove_bridge(&self) -> Result<()> {
-        let (cluster, group) = (&self.destination.cluster, group_name(&self.name));
+        let cluster = &self.destination.cluster;
+        let group = group_name(&self.name);
         if cluster.dead_letter_queues(Some(&group)).await.is_empty() {
             cluster.delete_group(&group).await;
         }

@@ -76,7 +76,9 @@ pub(super) async fn translate<'a>(
 ) -> Result<Vec<Commit<'a>>> {
     let Migration { source, destination, .. } = migration;
     let indexes: OrdMap<_, _> = indexes.map(|index| (index.topic.name.as_str(), index)).collect();
-    let (mut subscriptions, mut commits, skips_existing) = (Vec::new(), Vec::new(), report.skips_existing());
+    let mut subscriptions = Vec::new();
+    let mut commits = Vec::new();
+    let skips_existing = report.skips_existing();
     for (topic, groups) in &source.offsets {
         if let Some(index) = indexes.get(LiteTopic::from_queue(topic).map_or(topic.as_str(), |lite| lite.parent)) {
             for (group, committed) in groups.iter().filter(|(group, _)| plan.groups.contains_key(*group)) {
@@ -88,7 +90,8 @@ pub(super) async fn translate<'a>(
     // A topic with many lite topics gets one message for each group.
     let mut obstacles = OrdMap::<_, Vec<_>>::new();
     for (number, batch) in subscriptions.chunks(PROGRESS_STEP).enumerate() {
-        let (done, total) = (number * PROGRESS_STEP, subscriptions.len());
+        let done = number * PROGRESS_STEP;
+        let total = subscriptions.len();
         if done > 0 {
             source.print_progress(|| format!("Translating the consumer offsets: {done} of {total} done."));
         }
@@ -158,7 +161,8 @@ async fn check_consumers(
 ) -> Result<()> {
     let groups: OrdSet<_> = commits.iter().map(|commit| commit.group).collect();
     let topics = concurrently(groups.iter().map(|group| destination.subscriptions(group))).await?;
-    let (running, mut blocked): (OrdMap<_, _>, _) = (groups.into_iter().zip(topics).collect(), OrdSet::new());
+    let running: OrdMap<_, _> = groups.into_iter().zip(topics).collect();
+    let mut blocked = OrdSet::new();
     commits.retain(|commit| {
         let is_running = running[commit.group].iter().any(|topic| topic == commit.parent);
         blocked.extend((is_running && commit.is_ahead).then_some(commit.group));
@@ -174,7 +178,8 @@ async fn check_consumers(
 
 pub(super) async fn commit(destination: &Inventory, commits: &[Commit<'_>]) -> Result<()> {
     for (number, batch) in commits.chunks(PROGRESS_STEP).enumerate() {
-        let (done, total) = (number * PROGRESS_STEP, commits.len());
+        let done = number * PROGRESS_STEP;
+        let total = commits.len();
         if done > 0 {
             destination.print_progress(|| format!("Setting the consumer offsets: {done} of {total} done."));
         }
@@ -190,7 +195,8 @@ pub(super) async fn commit(destination: &Inventory, commits: &[Commit<'_>]) -> R
 
 impl<'a> Subscription<'a> {
     async fn translate(&self, migration: &Migration, current: &AllOffsets) -> Result<Translation<'a>> {
-        let (index, mut translation) = (self.index, Translation::default());
+        let index = self.index;
+        let mut translation = Translation::default();
         if self.topic != index.topic.name {
             return self.translate_lite(migration).await;
         }
@@ -212,7 +218,8 @@ impl<'a> Subscription<'a> {
 
     /// A copy names its original's offset in the parent topic, so both light queues are read.
     async fn translate_lite(&self, Migration { source, destination, .. }: &Migration) -> Result<Translation<'a>> {
-        let (index, mut translation) = (self.index, Translation::default());
+        let index = self.index;
+        let mut translation = Translation::default();
         // The first offset in each queue of the parent that the group has not consumed.
         let mut first_unread = Offsets::new();
         // In a dry run, the numbers of consumed and of all messages that each destination broker has yet to get.
@@ -226,7 +233,8 @@ impl<'a> Subscription<'a> {
                 let is_consumed = light_offset(record.properties, self.topic).is_some_and(|at| (at as i64) < *offset);
                 if index.projected.get(&parent).is_some_and(|first| record.queue_offset >= *first) {
                     let (consumed, all) = uncopied.entry(index.topic.target(&parent).0).or_default();
-                    (*consumed, *all) = (*consumed + i64::from(is_consumed), *all + 1);
+                    *consumed += i64::from(is_consumed);
+                    *all += 1;
                 }
                 if !is_consumed {
                     first_unread.entry(parent).or_insert(record.queue_offset);
@@ -236,23 +244,29 @@ impl<'a> Subscription<'a> {
             scan.await?;
         }
         for broker in index.topic.destination.keys() {
-            let (queue, mut runs) = ((broker.clone(), 0), Vec::<CopyRun>::new());
+            let queue = (broker.clone(), 0);
+            let mut runs = Vec::<CopyRun>::new();
             let mut stored = destination.bounds(self.topic, &queue).await?;
             let scan = destination.scan(self.topic, &queue, stored.clone(), |record| {
                 let Some((copy, offset)) = index.span_of(record).zip(light_offset(record.properties, self.topic))
                 else {
                     return;
                 };
-                let (parent, offset) = (&index.lanes[&copy.lane], offset as i64);
+                let parent = &index.lanes[&copy.lane];
+                let offset = offset as i64;
                 let is_consumed = self.committed.contains_key(&(parent.0.clone(), 0))
                     && first_unread.get(parent).is_none_or(|first| copy.source < *first);
                 match runs.last_mut().filter(|last| last.offsets.end == offset) {
                     Some(last) if !is_consumed => last.offsets.end += 1,
                     Some(last) if last.consumed_to == offset => {
-                        (last.offsets.end, last.consumed_to) = (offset + 1, offset + 1);
+                        last.offsets.end = offset + 1;
+                        last.consumed_to = offset + 1;
                     }
                     _ => {
-                        runs.push(CopyRun { offsets: offset..offset + 1, consumed_to: offset + i64::from(is_consumed) })
+                        runs.push(CopyRun {
+                            offsets: offset..offset + 1,
+                            consumed_to: offset + i64::from(is_consumed),
+                        });
                     }
                 }
             });
@@ -292,7 +306,9 @@ impl<'a> Subscription<'a> {
         translation.row.repeated +=
             runs.iter().map(|run| count(&(run.offsets.start.max(offset)..run.consumed_to))).sum::<u64>();
         if current.is_none() || offset > start {
-            let (group, topic, parent) = (self.group, self.topic, &*self.index.topic.name);
+            let group = self.group;
+            let topic = self.topic;
+            let parent = &*self.index.topic.name;
             let commit = Commit { group, topic, parent, queue: queue.clone(), offset, is_ahead: offset > start };
             translation.commits.push(commit);
         }
@@ -301,7 +317,8 @@ impl<'a> Subscription<'a> {
 
 /// Returns the offset after the consumed copies that precede the first unconsumed one, and the other messages among them.
 fn skip_consumed(start: i64, runs: &[CopyRun]) -> (i64, Option<Obstacle>) {
-    let (mut offset, mut obstacle) = (start, None);
+    let mut offset = start;
+    let mut obstacle = None;
     for CopyRun { offsets, consumed_to } in runs.iter().filter(|run| run.offsets.end > start) {
         let consumed = offsets.start.max(offset)..*consumed_to;
         if consumed.is_empty() {

@@ -55,7 +55,8 @@ impl Plan {
         for topic in &plan.topics {
             topic.check_settings(report);
             topic.check_messages(migration, &plan, report);
-            let (queues, source) = (topic.queues.len(), topic.queues.values().map(count).sum());
+            let queues = topic.queues.len();
+            let source = topic.queues.values().map(count).sum();
             let row = TopicRow { queues, keeps_layout: topic.keeps_layout(), source, ..TopicRow::default() };
             report.topics.insert(topic.name.clone(), row);
         }
@@ -158,8 +159,10 @@ impl Plan {
         );
         let Inventory { cluster, masters, .. } = destination;
         let updates = self.topics.iter().flat_map(|topic| &topic.destination).filter_map(|(broker, after)| {
-            let (master, after) = (&masters[broker], after.clone());
-            let (broker, before) = (master.broker.clone(), master.topics.get(&after.name).cloned());
+            let master = &masters[broker];
+            let after = after.clone();
+            let broker = master.broker.clone();
+            let before = master.topics.get(&after.name).cloned();
             (before.as_ref() != Some(&after)).then_some(TopicUpdate { broker, before, after, unreadable_messages: 0 })
         });
         concurrently(updates.map(async |update| Ok(cluster.update_topic(vec![update]).await))).await?;

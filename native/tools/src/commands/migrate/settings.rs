@@ -95,7 +95,8 @@ async fn used_levels(source: &Inventory) -> Vec<usize> {
 /// Returns each setting that `new` should take from `old`, with its value and the check that it fails.
 fn differences<'a>(old: &'a Master, new: &Master, used_levels: &[usize]) -> Vec<(&'static str, &'a str, Option<Risk>)> {
     let is_lower = |key| old.number(key).zip(new.number(key)).is_some_and(|(old, new)| new < old);
-    let (old_levels, new_levels) = (levels(old), levels(new));
+    let old_levels = levels(old);
+    let new_levels = levels(new);
     let differs = |level| old_levels.delay(level) != new_levels.delay(level);
     let level_risk = used_levels.iter().copied().any(differs).then_some(Risk::DelayLevels);
     let checks = [

@@ -24,7 +24,8 @@ pub(super) async fn check(migration: &Migration, indexes: &[TopicIndex<'_>], rep
     }
     for (name, needed) in needed {
         if let Some(free) = masters.get(&name).and_then(free_bytes).filter(|free| *free < needed) {
-            let (needed, free) = (format_size(needed), format_size(free));
+            let needed = format_size(needed);
+            let free = format_size(free);
             report.warn(format!(
                 "the copy would pause and fail, because it needs about {needed} on destination broker {name}, which has {free} left; raise its maxLogBytes"
             ));

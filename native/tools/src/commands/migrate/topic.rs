@@ -43,7 +43,8 @@ pub(super) struct TopicPlan {
 impl TopicPlan {
     /// `is_quick` limits the search for removed queues, as a cutover does.
     pub(super) async fn new(migration: &Migration, name: String, is_quick: bool) -> Result<Self> {
-        let (source, mut destination) = (migration.source.layout(&name), migration.destination.layout(&name));
+        let source = migration.source.layout(&name);
+        let mut destination = migration.destination.layout(&name);
         for (side, layout) in [("source", &source), ("destination", &destination)] {
             let is_unreadable = |config: &TopicConfig| {
                 side == "destination" && config.perm & READ == 0 || config.read_queues < config.write_queues.max(1)
@@ -55,7 +56,8 @@ impl TopicPlan {
             }
         }
         let saved = migration.saved.topics.get(&name);
-        let (mut stamps, mut queues) = (migration.source.stamps(&source).await?, Queues::new());
+        let mut stamps = migration.source.stamps(&source).await?;
+        let mut queues = Queues::new();
         for (queue, stamp) in &mut stamps {
             let is_readable = source[&queue.0].perm & READ != 0;
             match saved.map(|saved| saved.source(queue)).filter(|known| known.is_unchanged(*stamp)) {
@@ -68,7 +70,8 @@ impl TopicPlan {
         }
         let removed = Removed::find(&migration.source, &source, saved, is_quick).await?;
         let mut existing = migration.destination.stamps(&destination).await?;
-        let (mut source_paths, mut destination_paths) = (Vec::new(), Vec::new());
+        let mut source_paths = Vec::new();
+        let mut destination_paths = Vec::new();
         if saved.is_none_or(|saved| saved.copies.iter().all(|(.., spans)| spans.is_empty())) {
             source_paths = first_paths(&migration.source, &name, &queues).await?;
             let existing = existing.iter().map(|(queue, stamp)| (queue.clone(), stamp.offsets())).collect();
@@ -191,7 +194,8 @@ impl TopicPlan {
     }
 
     pub(super) fn check_messages(&self, migration: &Migration, plan: &Plan, report: &mut Report<'_>) {
-        let (name, bridge) = (&self.name, &migration.name);
+        let name = &self.name;
+        let bridge = &migration.name;
         if self.source_paths.iter().any(|path| path.split(',').any(|hop| hop == bridge)) {
             report.error(format!("topic {name} came to the source in a migration named {bridge}; pass another --name"));
         }

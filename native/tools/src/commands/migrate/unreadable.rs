@@ -37,14 +37,16 @@ impl Removed {
     ) -> Result<Self> {
         let mut removed = Self::default();
         for (name, config) in layout {
-            let (broker, topic) = (source.broker(name)?, &*config.name);
+            let broker = source.broker(name)?;
+            let topic = &*config.name;
             let known = saved.and_then(|saved| saved.used_queues.get(name));
             let offsets = source.offsets.get(topic).into_iter().flatten().flat_map(|(_, offsets)| offsets);
             let consumed =
                 offsets.filter(|(queue, offset)| queue.0 == *name && queue.1 < MAX_LANES as i32 && **offset > 0);
             let seen = consumed.map(|(queue, _)| queue.1 + 1).chain(known.copied()).max().unwrap_or(0);
             let unused = if is_quick && known.is_some() { 1 } else { MAX_UNUSED };
-            let (mut used, mut queue_id) = (config.read_queues, config.read_queues);
+            let mut used = config.read_queues;
+            let mut queue_id = config.read_queues;
             while queue_id < used.max(seen).saturating_add(unused) {
                 // A Skylark broker refuses the first queue that it has never stored.
                 let request = Request::MaxOffset(QueueRef { topic, queue_id });
@@ -95,7 +97,8 @@ async fn unconsumed(
     topic: &TopicPlan,
     queues: impl Iterator<Item = (&QueueId, Range<i64>)>,
 ) -> Result<Option<(String, String)>> {
-    let (mut messages, mut names) = (0, Vec::new());
+    let mut messages = 0;
+    let mut names = Vec::new();
     for (queue @ (broker, id), stored) in queues {
         let groups = source.offsets.get(&topic.name).into_iter().flatten();
         // A group without an offset in a removed queue has started after the removal.

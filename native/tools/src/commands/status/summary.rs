@@ -71,7 +71,8 @@ async fn ask_set(prober: &Invocation, set: &ReplicaSet) -> Result<Summary, Probe
     for (group, count) in counts.buffer_unordered(CONCURRENCY).try_collect::<Vec<(&str, u64)>>().await? {
         summary.groups.entry(group.to_owned()).or_default().dead_letters = count;
     }
-    let (cluster, name) = (set.cluster.clone(), set.name.clone());
+    let cluster = set.cluster.clone();
+    let name = set.name.clone();
     let brokers = [BrokerData { cluster, name, addresses: Vec::new(), acting_master: false }];
     summary.topics =
         topics.into_iter().map(|topic| topic.name).filter(|name| !is_system_topic(name, &brokers)).collect();

@@ -113,7 +113,8 @@ impl Change {
     }
 
     pub(super) async fn update(self) -> Result<(), CommandError> {
-        let (topic, change) = (self.topic.get(), self.change());
+        let topic = self.topic.get();
+        let change = self.change();
         if change == TopicChange::default() {
             return Err(CommandError::Usage(
                 "no setting given; pass --queues, --read-queues, --write-queues, --perm, --order, --type, --retention, --retention-size, --lite-expiration or --attribute".into(),
@@ -204,7 +205,8 @@ impl Change {
     /// Prints the settings on each broker, with the previous value of those that change.
     fn print_updates(&self, updates: &[TopicUpdate]) {
         let values = |config: &TopicConfig| {
-            let (read, write) = (config.read_queues.to_string(), config.write_queues.to_string());
+            let read = config.read_queues.to_string();
+            let write = config.write_queues.to_string();
             [read, write, format_perm(config.perm).into(), config.order.to_string(), format_attributes(config)]
         };
         let mut table = Table::new(&["BROKER", "READ-QUEUES", "WRITE-QUEUES", "PERM", "ORDER", "ATTRIBUTES"]);
@@ -236,14 +238,16 @@ impl DeleteTopic {
     pub(super) async fn run(self) -> Result<(), CommandError> {
         let topic = self.topic.get();
         let cluster = self.scope.discover(&[], Some(topic)).await?;
-        let (states, groups) = (cluster.topic(topic).await, cluster.topic_lag(topic).await);
+        let states = cluster.topic(topic).await;
+        let groups = cluster.topic_lag(topic).await;
         self.scope.check_plan(&cluster, false)?;
         // An interrupted deletion can leave only the route.
         if states.is_empty() && !cluster.has_route(topic).await {
             return Err(not_found(&cluster, "topic", topic));
         }
         let queues: usize = states.iter().map(|state| state.queues.len()).sum();
-        let (messages, lag) = (total_messages(&states), groups.values().sum::<u64>());
+        let messages = total_messages(&states);
+        let lag = groups.values().sum::<u64>();
         let brokers: Vec<_> = states.iter().map(|state| &*state.broker.name).collect();
         let effect = format!(
             "topic {topic}: {} in {} on {}, and the offsets of {} (total lag {lag})",

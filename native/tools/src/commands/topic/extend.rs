@@ -34,7 +34,8 @@ pub(super) struct Extend {
 impl Extend {
     pub(super) async fn run(self) -> Result<(), CommandError> {
         let target = self.scope.discover(std::slice::from_ref(&self.broker), None).await?;
-        let (mut plans, mut reorders) = (Vec::new(), false);
+        let mut plans = Vec::new();
+        let mut reorders = false;
         for topic in self.selected_topics().await? {
             let plan = target.plan_topic_change(&topic, &TopicChange::default(), true).await;
             reorders |= self.keys.warn(&target, &plan).await;
@@ -77,7 +78,8 @@ impl Extend {
         let added: Vec<_> = updates.iter().filter(|update| update.before.is_none()).map(|it| &it.after).collect();
         let mut table = Table::new(&["TOPIC", "READ-QUEUES", "WRITE-QUEUES", "PERM", "ATTRIBUTES"]);
         for config in &added {
-            let (read, write) = (config.read_queues.to_string(), config.write_queues.to_string());
+            let read = config.read_queues.to_string();
+            let write = config.write_queues.to_string();
             let cells = [config.name.clone(), read, write, format_perm(config.perm).into(), format_attributes(config)];
             table.row(cells.map(Cell::from));
         }

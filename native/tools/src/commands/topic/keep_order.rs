@@ -26,7 +26,8 @@ impl KeepOrder {
     /// Prints a warning and returns `true` if applying `plan` can reorder the messages of a key.
     pub(super) async fn warn(&self, cluster: &Cluster, plan: &[TopicUpdate]) -> bool {
         let Some(TopicUpdate { after, .. }) = plan.first() else { return false };
-        let (topic, moves_keys) = (&after.name, cluster.moves_keys(plan).await);
+        let topic = &after.name;
+        let moves_keys = cluster.moves_keys(plan).await;
         if self.keep_order {
             cluster.warn_of_paused_producers(moves_keys.then_some(after).as_slice()).await;
             print_notes(cluster.take_notes());
@@ -60,7 +61,8 @@ impl KeepOrder {
         }
         scope.check_plan(cluster, false)?;
         // The brokers that `--broker` excludes must pause too.
-        let (whole, mut updates) = (scope.discover(&[], None).await?, plans.concat());
+        let whole = scope.discover(&[], None).await?;
+        let mut updates = plans.concat();
         whole.skip_brokers_without_master();
         if let Some(TopicUpdate { broker, .. }) = updates.iter().find(|it| !whole.brokers().contains(&&it.broker)) {
             let reason = format!("cannot move keys in order: {} is not a registered master; start it", broker.name);

@@ -38,7 +38,9 @@ impl Lite {
     }
 
     async fn list(&self, cluster: &Cluster) -> Result<(), CommandError> {
-        let (prefix, mut rows, mut cursor) = (self.prefix.as_deref().unwrap_or_default(), Vec::new(), None);
+        let prefix = self.prefix.as_deref().unwrap_or_default();
+        let mut rows = Vec::new();
+        let mut cursor = None;
         let total = loop {
             let limit = (self.limit - rows.len() as u32).min(PAGE_SIZE);
             let page = cluster.lite_topics(&self.topic, prefix, cursor, limit as i32).await?;
@@ -60,7 +62,8 @@ impl Lite {
         self.scope.report(cluster, json, || {
             table(&rows).print();
             if is_truncated {
-                let (shown, total) = (rows.len(), pluralize(total, "lite topic"));
+                let shown = rows.len();
+                let total = pluralize(total, "lite topic");
                 print_notes(vec![format!("listed {shown} of {total}; see the others with --prefix or --limit")]);
             }
         })

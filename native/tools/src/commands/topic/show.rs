@@ -112,7 +112,8 @@ impl Show {
                 Table::new(&["BROKER", "ADDRESS", "READ-QUEUES", "WRITE-QUEUES", "PERM", "ORDER", "ATTRIBUTES"]);
             let mut queues = Table::new(&["BROKER", "QUEUE", "MIN-OFFSET", "MAX-OFFSET", "MESSAGES", "LAST-MESSAGE"]);
             for state in &states {
-                let (name, config) = (&state.broker.name, &state.config);
+                let name = &state.broker.name;
+                let config = &state.config;
                 brokers.row([
                     name.into(),
                     (&state.broker.address).into(),

@@ -18,7 +18,8 @@ fn crc32(initial: u32, bytes: &[u8]) -> u32 {
 pub(crate) fn read_light_index(bytes: &[u8]) {
     std::hint::black_box((block::decode(bytes, 0), Page::decode(bytes)));
     std::hint::black_box(str::from_utf8(bytes).map(|text| (parse_entry(text), memberships("T", &[text]).count())).ok());
-    let (mut index, mut rest) = (Vec::new(), bytes);
+    let mut index = Vec::new();
+    let mut rest = bytes;
     while let Some((len, tail)) = rest.split_first() {
         let payload;
         (payload, rest) = tail.split_at(tail.len().min(usize::from(*len)));

@@ -113,7 +113,8 @@ fn read_users(bytes: &[u8]) {
     }
     let config = AuthConfig { initial_user: Some(Credentials::new("u", "p")), ..AuthConfig::default() };
     let mut access = Arc::new(AccessControl::new(config, "c", Users::default()));
-    let (subject, body) = ("User:u", Body(bytes));
+    let subject = "User:u";
+    let body = Body(bytes);
     for request in [
         Auth::UpdateUser { name: "u", user: body },
         Auth::CreateAcl { subject, policies: body },
@@ -238,7 +239,8 @@ pub(crate) fn read_index(bytes: &[u8]) {
         sink(file.find(&query, &mut found));
         assert!(found.len() <= 64);
     }
-    let (header, verified) = (*file.header(), file.verified());
+    let header = *file.header();
+    let verified = file.verified();
     sink(file.roll_back(header, verified));
     let mut added = Vec::new();
     keys::scan_records(&sample_record(), LogPos(0), 1 << 16, true, |record| keys::push(record, &mut added));
@@ -251,7 +253,8 @@ pub(crate) fn read_index(bytes: &[u8]) {
 /// Returns a record with two keys at physical offset 0.
 fn sample_record() -> Vec<u8> {
     let mut out = Vec::new();
-    let (born_host, store_host) = (([192, 0, 2, 7], 1).into(), ([127, 0, 0, 1], 10911).into());
+    let born_host = ([192, 0, 2, 7], 1).into();
+    let store_host = ([127, 0, 0, 1], 10911).into();
     let record = NewRecord {
         topic: "T",
         queue_id: 0,
@@ -300,7 +303,8 @@ pub(crate) fn mutated(seed: &[u8], seeds: &[Vec<u8>], round: u64) -> Vec<u8> {
     };
     let mut out = seed.to_vec();
     for _ in 0..=below(4) {
-        let (at, len) = (below(out.len() + 1), below(16));
+        let at = below(out.len() + 1);
+        let len = below(16);
         let end = out.len().min(at + len);
         match below(6) {
             0 if at < out.len() => out[at] ^= 1 << below(8),

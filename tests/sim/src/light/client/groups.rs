@@ -50,7 +50,8 @@ impl LightClient {
             return consumer.try_next_replica(now);
         }
         consumer.due = None;
-        let (link, group) = (consumer.link, consumer.group());
+        let link = consumer.link;
+        let group = consumer.group();
         let pop = Lite::Receive {
             client: CLIENT_ID,
             group: &group,
@@ -106,9 +107,11 @@ impl LightClient {
     /// Acks most of the popped messages. The broker must deliver the others again.
     fn ack(&mut self, now: Now, index: usize, response: &Response<'_>) {
         let consumer = &self.consumers[index];
-        let (link, group, broker) =
-            (consumer.link, consumer.group(), broker_name(self.links[consumer.links.start].node));
-        let (popped_at, mut rest) = (response.field("popTime").unwrap_or("0"), response.body);
+        let link = consumer.link;
+        let group = consumer.group();
+        let broker = broker_name(self.links[consumer.links.start].node);
+        let popped_at = response.field("popTime").unwrap_or("0");
+        let mut rest = response.body;
         while let Ok((record, remaining)) = Record::parse(rest) {
             rest = remaining;
             let Some(lite) = lite_topic_of(&record) else { continue };

@@ -86,7 +86,8 @@ impl Oracle {
     pub(super) fn check_light_record(&mut self, time: u64, replica: Replica, record: &LightRecord) -> CheckResult {
         let LightRecord { queue: index, offset, number, position } = *record;
         self.check_committed(number)?;
-        let (is_master, is_auditing) = (self.is_master(replica), self.light.is_auditing);
+        let is_master = self.is_master(replica);
+        let is_auditing = self.light.is_auditing;
         let started_at = self.brokers.get(&replica.broker).map_or(0, |broker| broker.started_at);
         let message = self.light.messages.get(&number);
         let Some(message) = message.filter(|sent| sent.broker == replica.broker && sent.queues.contains(&index)) else {
@@ -111,7 +112,8 @@ impl Oracle {
         if let Some(other) = queue.positions.insert(offset, position).filter(|other| *other != position) {
             return Err(("ORD-1", format!("{record:?} reuses the offset of the message at {other}")));
         }
-        let (before, after) = (queue.positions.range(..offset).next_back(), queue.positions.range(offset + 1..).next());
+        let before = queue.positions.range(..offset).next_back();
+        let after = queue.positions.range(offset + 1..).next();
         if before.is_some_and(|(_, other)| *other > position) || after.is_some_and(|(_, other)| *other < position) {
             return Err(("ORD-2", format!("{record:?} is out of order with {before:?} and {after:?}")));
         }

@@ -71,7 +71,8 @@ impl<S: Store> Broker<S> {
 
     /// Returns the record of a delivery, or `None` if it is deleted or corrupt.
     fn read_delivered(&mut self, receipt: &Receipt) -> Result<Option<S::LogSlice>, CacheMiss> {
-        let (offset, limits) = (receipt.offset as u64, ScanLimits::ONE);
+        let offset = receipt.offset as u64;
+        let limits = ScanLimits::ONE;
         let mut scanned = match &receipt.source {
             ReceiptSource::Queue((_, topic, id)) => {
                 let Some(key) = self.log.queues().topic_key(topic) else { return Ok(None) };

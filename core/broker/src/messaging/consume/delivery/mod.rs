@@ -97,8 +97,8 @@ impl<S: Store> Broker<S> {
                 suspend,
                 failure,
             } => {
-                let (invisible_ms, failure) =
-                    (self.validate_invisible_time(invisible_ms)?, Cause::parse_report(failure));
+                let invisible_ms = self.validate_invisible_time(invisible_ms)?;
+                let failure = Cause::parse_report(failure);
                 let receipt =
                     Receipt { offset, popped_at, source: self.delivery_source(group, queue, is_retry_topic, lite) };
                 // A late extension must not replace the backoff of a failure.

@@ -55,7 +55,8 @@ impl<S: Store> Broker<S> {
             let reason = format!("the client id is longer than {MAX_CLIENT_ID_LEN} bytes; use a shorter one");
             return Err(Refusal::new(Code::INVALID_PARAMETER, reason));
         }
-        let (group, topic) = (&*receiver.group, &*receiver.topic);
+        let group = &*receiver.group;
+        let topic = &*receiver.topic;
         let config = self.tables.groups.get(group);
         let is_ordered = config.is_some_and(|config| config.orderly);
         if config.and_then(bound_topic).is_some() {
@@ -67,7 +68,8 @@ impl<S: Store> Broker<S> {
         self.return_lost_response(now, call.conn, &receiver);
         self.check_pull_quota(now.mono, call.conn)?;
         let order = is_ordered.then(|| receiver.attempt.as_deref().unwrap_or_default());
-        let (queue, kind) = (QueueRef { topic, queue_id: -1 }, PopKind::Pop(receiver.invisible_ms));
+        let queue = QueueRef { topic, queue_id: -1 };
+        let kind = PopKind::Pop(receiver.invisible_ms);
         let request = PopRequest { group, queue, kind, max: receiver.max, poll_ms: receiver.poll_ms, order };
         let pop = self.validate_pop(now, call, request)?;
         if !is_ordered {
@@ -130,7 +132,8 @@ impl<S: Store> Broker<S> {
             else {
                 continue;
             };
-            let (offset, mut retries) = (record.queue_offset, record.reconsume_times.max(0));
+            let offset = record.queue_offset;
+            let mut retries = record.reconsume_times.max(0);
             if let Some(attempt) = order {
                 let Some(failed) = self.tables.offsets.failed_attempts(group_queue, offset, attempt) else { continue };
                 retries = failed;

@@ -121,7 +121,8 @@ impl<S: Store> Broker<S> {
             let source = self.delivery_source(&receiver.group, queue, message.is_retry_topic, message.lite.as_deref());
             (Receipt { offset: message.offset, popped_at: delivered.popped_at, source }, message.attempt)
         };
-        let (now, receipts) = (self.now.mono, delivered.messages.iter().map(receipt).collect());
+        let now = self.now.mono;
+        let receipts = delivered.messages.iter().map(receipt).collect();
         let receiver = ReceiveOptions { tags: None, ..receiver };
         self.deliveries.renewals.schedule(
             now,
@@ -142,7 +143,8 @@ impl<S: Store> Broker<S> {
         while let Some(mut renewal) = self.deliveries.renewals.take_due(now.mono) {
             let is_held = renewal.has_arrived || !renewal.is_suspect;
             if is_held && now.mono < renewal.ends_at && !self.is_slave() && !self.stopping {
-                let (invisible_ms, failure) = (renewal.receiver.invisible_ms, (Cause::Expired, ""));
+                let invisible_ms = renewal.receiver.invisible_ms;
+                let failure = (Cause::Expired, "");
                 let change = VisibilityChange { invisible_ms, suspend: false, failure, replaces_receipt: false };
                 renewal.receipts.retain(|(receipt, _)| self.change_delivery(now, receipt, change).is_some());
                 self.deliveries.renewals.schedule(now.mono, renewal);

@@ -55,14 +55,16 @@ impl ConsumerGroup {
                 {
                     let mut pair = [(member, puller), (other_member, other)];
                     pair.rotate_left(usize::from(other_id < id));
-                    let (members, subscriptions) = (pair.map(|it| it.0.clone()), pair.map(|it| summarize(it.1)));
+                    let members = pair.map(|it| it.0.clone());
+                    let subscriptions = pair.map(|it| summarize(it.1));
                     return Some(SubscriptionConflict { members, subscriptions });
                 }
             }
             for own in puller.own() {
                 if let Some((name, filter)) = find_outsider(&own.topic, FilterText::of(own)) {
                     let other = format!("{}: {filter}", own.topic).chars().take(MAX_SUMMARY_CHARS).collect();
-                    let (members, subscriptions) = ([member.clone(), name.into()], [summarize(puller), other]);
+                    let members = [member.clone(), name.into()];
+                    let subscriptions = [summarize(puller), other];
                     return Some(SubscriptionConflict { members, subscriptions });
                 }
             }

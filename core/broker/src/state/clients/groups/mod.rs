@@ -211,7 +211,8 @@ impl ConnectedGroups {
     ) -> (Vec<String>, bool) {
         self.budget.charge(conn, principal, self.memory_delta(conn, heartbeat));
         let mut sub_changed = heartbeat.fingerprint == 0;
-        let (client_id, language) = (heartbeat.client_id.clone(), heartbeat.language.clone());
+        let client_id = heartbeat.client_id.clone();
+        let language = heartbeat.language.clone();
         let info = Arc::new(ClientInfo { client_id, language, version: heartbeat.version });
         let member = || Member { info: Arc::clone(&info), last_seen: now, profile: 0 };
         let names = heartbeat.producers.iter().chain(heartbeat.consumers.iter().map(|data| &data.group));
@@ -267,7 +268,8 @@ impl ConnectedGroups {
             if is_member { 0 } else { member_size(name, &heartbeat.client_id) }
         };
         let members: usize = heartbeat.producers.iter().map(|name| new(self.producers.get(name), name)).sum();
-        let (mut delta, empty_group) = (MemoryDelta { total: members, connection: members }, ConsumerGroup::default());
+        let mut delta = MemoryDelta { total: members, connection: members };
+        let empty_group = ConsumerGroup::default();
         for data in &heartbeat.consumers {
             let group = self.consumers.get(&data.group).unwrap_or(&empty_group);
             let member = new(Some(&group.members), &data.group);

@@ -43,7 +43,8 @@ impl ProducerClients {
             Some(client) if client.principal == *principal => {
                 client.last_seen = now;
                 if joined || client.conn.is_none() {
-                    (client.conn, client.is_duplicate_reported) = (Some(conn), false);
+                    client.conn = Some(conn);
+                    client.is_duplicate_reported = false;
                 } else if client.conn != Some(conn) && !client.is_duplicate_reported {
                     client.is_duplicate_reported = true;
                     return client.conn;
@@ -51,7 +52,8 @@ impl ProducerClients {
             }
             Some(client) if !client.is_expired(now) => {}
             _ => {
-                let (principal, conn) = (principal.clone(), Some(conn));
+                let principal = principal.clone();
+                let conn = Some(conn);
                 self.0.insert(
                     id.into(),
                     ProducerClient { principal, conn, last_seen: now, is_duplicate_reported: false },

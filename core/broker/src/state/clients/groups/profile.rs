@@ -119,7 +119,8 @@ impl ConsumerGroup {
     pub(super) fn intern(&mut self, source: ConnId, data: &ConsumerData, compile: &mut CompileFilter<'_>) -> u64 {
         let id =
             self.find_profile(source, data).unwrap_or_else(|| self.profiles.keys().next_back().map_or(1, |id| id + 1));
-        let (mode, pulls) = (data.read_mode, pulls(data));
+        let mode = data.read_mode;
+        let pulls = pulls(data);
         self.had_pullers |= pulls;
         let new = || Profile { subscriptions: OrdMap::new(), mode, pulls, source, members: 0 };
         let profile = self.profiles.entry(id).or_insert_with(new);

@@ -106,7 +106,8 @@ fn client_keeps_connection_while_any_producer_is_alive() {
         groups.expire(at);
         groups.client("c")
     };
-    let (mut groups, late) = (ConnectedGroups::default(), EXPIRY_MS + 1);
+    let mut groups = ConnectedGroups::default();
+    let late = EXPIRY_MS + 1;
     register(&mut groups, 0, 1, "A");
     register(&mut groups, 1, 1, "B");
     assert_eq!(register(&mut groups, late, 1, "B"), Some(ConnId(1)), "only group A expired");
@@ -153,7 +154,8 @@ fn producer(id: &str, groups: impl Iterator<Item = usize>) -> Heartbeat {
 #[test]
 fn client_state_memory_is_limited() {
     // This test covers guarantees SEC-8 and SEC-10.
-    let (mut groups, anonymous) = (ConnectedGroups::default(), Principal::Anonymous);
+    let mut groups = ConnectedGroups::default();
+    let anonymous = Principal::Anonymous;
     let single = consumer_heartbeat("a", &[("T", 1)]);
     let size = groups.memory_delta(ConnId(1), &single);
     let check = |groups: &ConnectedGroups, conn, heartbeat: &Heartbeat, max| {
@@ -182,8 +184,10 @@ fn client_state_memory_is_limited() {
 #[test]
 fn connection_and_user_shares_leave_capacity_for_others() {
     // This test covers guarantee SEC-10.
-    let (mut groups, max) = (ConnectedGroups::default(), 64 << 20);
-    let (alice, bob) = (Principal::User("alice".into()), Principal::User("bob".into()));
+    let mut groups = ConnectedGroups::default();
+    let max = 64 << 20;
+    let alice = Principal::User("alice".into());
+    let bob = Principal::User("bob".into());
     let fill = |groups: &mut ConnectedGroups, conn, principal: &Principal| {
         for at in (0..).step_by(1000) {
             let heartbeat = producer("c", at..at + 1000);
@@ -207,7 +211,8 @@ fn connection_and_user_shares_leave_capacity_for_others() {
 
 #[test]
 fn disconnected_users_client_id_is_reserved_and_counted() {
-    let (mut groups, alice) = (ConnectedGroups::default(), Principal::User("alice".into()));
+    let mut groups = ConnectedGroups::default();
+    let alice = Principal::User("alice".into());
     for (principal, reserved) in [(&alice, member_size("", "p")), (&Principal::Anonymous, 0)] {
         for id in ["before", "p"] {
             groups.apply_heartbeat(Instant(0), (ConnId(1), principal), &producer(id, 0..1), &mut |_| None);

@@ -79,7 +79,8 @@ impl TimerWheel {
                 self.tail_at += flush.log_len as u64;
                 return;
             }
-            (self.truncate, self.clear) = (self.truncate || flush.truncate, self.clear || flush.clear);
+            self.truncate = self.truncate || flush.truncate;
+            self.clear = self.clear || flush.clear;
             self.changed.extend(core::mem::take(&mut flush.slots));
         } else if ok {
             self.checkpoint = Some(flush.checkpoint);

@@ -424,7 +424,9 @@ impl TimerWheel {
     /// Advances the read offset in the timer topic past the message that was just added to the timer wheel. `at` and
     /// `size` locate that message in the commit log.
     pub fn advance(&mut self, now: Now, at: LogPos, size: u32) {
-        (self.queue, self.newest, self.enqueued) = (self.queue + 1, Some((at, size)), true);
+        self.queue += 1;
+        self.newest = Some((at, size));
+        self.enqueued = true;
         self.mark_dirty(now);
     }
 
@@ -438,7 +440,9 @@ impl TimerWheel {
         let due = TimerDeadline::from_properties(record.properties).ok_or(NotTimerMessage)?;
         let get = |name| properties::get(record.properties, name);
         let base_time_ms = slot_of(record.stored_at.0);
-        let (mut magic, mut out, mut at) = (DEFAULT, due.out_ms, due.at);
+        let mut magic = DEFAULT;
+        let mut out = due.out_ms;
+        let mut at = due.at;
         let wait = out.saturating_sub(base_time_ms);
         if wait >= ROLL_WINDOW_MS {
             magic |= ROLL;

@@ -62,7 +62,8 @@ impl TimerWheel {
         match (&mut self.state, part) {
             (TimerState::Starting, TimerLoad::Extent) => {
                 let extent = Extent::decode(&bytes);
-                (self.segment, self.first) = (extent.segment, extent.first);
+                self.segment = extent.segment;
+                self.first = extent.first;
                 self.state = match self.checkpoint {
                     Some(checkpoint)
                         if checkpoint.digest.is_some() && (extent.first..=extent.end).contains(&checkpoint.end) =>
@@ -76,7 +77,8 @@ impl TimerWheel {
                 self.maybe_finish_log_scan(false);
             }
             (TimerState::Wheel(next, digest), TimerLoad::Wheel { from, count }) if from == *next => {
-                let (read, mut total) = (self.checkpoint.map_or(0, |checkpoint| checkpoint.read_time_ms), *digest);
+                let read = self.checkpoint.map_or(0, |checkpoint| checkpoint.read_time_ms);
+                let mut total = *digest;
                 for (time, slot) in bytes.chunks_exact(SLOT).filter_map(Slot::decode).filter(|(time, _)| *time >= read)
                 {
                     total = total.wrapping_add(slot.digest(time));
@@ -128,8 +130,8 @@ impl TimerWheel {
             }
             match TimerLogUnit::decode(remaining) {
                 Some(unit) => {
-                    let (time, is_java) =
-                        (timer::slot_for(&unit), self.checkpoint.is_some_and(|it| it.digest.is_none()));
+                    let time = timer::slot_for(&unit);
+                    let is_java = self.checkpoint.is_some_and(|it| it.digest.is_none());
                     if is_java && self.wheel.get(&time).is_some_and(|slot| unit.prev != Some(slot.last)) {
                         self.java.unlinked.push(unit);
                     } else if time >= read {
@@ -158,8 +160,10 @@ impl TimerWheel {
             self.state = TimerState::Corrupt(self.read_time());
             return;
         }
-        (self.state, self.tail_at) = (TimerState::Running, at);
-        (self.truncate, self.clear) = (true, true);
+        self.state = TimerState::Running;
+        self.tail_at = at;
+        self.truncate = true;
+        self.clear = true;
         for unit in core::mem::take(&mut self.java.unlinked) {
             self.append(&unit);
         }
@@ -183,8 +187,13 @@ impl TimerWheel {
         self.near.clear();
         self.recalled.clear();
         self.tail.clear();
-        (self.digest, self.scan, self.java) = (0, None, JavaProgress::default());
-        (self.tail_at, self.queue, self.truncate, self.clear) = (self.first, 0, true, true);
+        self.digest = 0;
+        self.scan = None;
+        self.java = JavaProgress::default();
+        self.tail_at = self.first;
+        self.queue = 0;
+        self.truncate = true;
+        self.clear = true;
         self.state = TimerState::Running;
     }
 }

@@ -38,7 +38,8 @@ impl TimerWheel {
     /// Schedules a return to the last saved checkpoint, which covers only committed deliveries. Called when the broker
     /// stops being the leader.
     pub fn roll_back(&mut self) {
-        (self.state, self.dirty) = (TimerState::Stale, None);
+        self.state = TimerState::Stale;
+        self.dirty = None;
         if !self.is_writing() {
             self.flush = None;
         }

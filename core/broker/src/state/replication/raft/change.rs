@@ -129,7 +129,8 @@ impl Change {
                 (7, w.list(edge.as_slice(), |w, edge| w.bytes(edge.encode())))
             }
             Self::Catalog(part) => {
-                let (is_secret, text) = (part.rows.iter().any(|row| row.kind == Kind::User), part.encode());
+                let is_secret = part.rows.iter().any(|row| row.kind == Kind::User);
+                let text = part.encode();
                 w.bytes(CATALOG_MARKER).int(is_secret.into());
                 (7, w.bytes(if is_secret { keys::seal(seal(), &text) } else { text }))
             }
@@ -184,7 +185,8 @@ impl Change {
         let Some(rest) = payload.strip_prefix(&[MAGIC]) else {
             return Ok(Self::decode_format_3(&mut ChangeReader(payload)).unwrap_or_default());
         };
-        let (mut r, mut changes) = (ChangeReader(rest), Vec::new());
+        let mut r = ChangeReader(rest);
+        let mut changes = Vec::new();
         while let Some(&kind) = r.0.split_off_first() {
             match Self::decode(kind, &mut ChangeReader(r.bytes().ok_or(kind)?), keys) {
                 None if kind != USER => return Err(kind),
@@ -229,9 +231,13 @@ impl Change {
             10 => Self::Mode((r.text()?, r.text()?), ConsumeMode { pop: r.flag()?, share: r.int()? }),
             11 => Self::Offset(r.queue()?, r.int()?, r.flag()?),
             12 => {
-                let (queue, next, order) = (r.queue()?, r.int()?, r.list(ChangeReader::text)?.pop());
+                let queue = r.queue()?;
+                let next = r.int()?;
+                let order = r.list(ChangeReader::text)?.pop();
                 let ranges = r.list(|r| {
-                    let (first, count, popped_at) = (r.int()?, r.int()?, Unix(r.int()?));
+                    let first = r.int()?;
+                    let count = r.int()?;
+                    let popped_at = Unix(r.int()?);
                     Some(InFlightRange { first, count, popped_at, visible_at: r.int()?, redeliveries: r.int()? })
                 })?;
                 Self::InFlight(queue, InFlightUpdate { next, order, ranges, removed: r.list(ChangeReader::int)? })
@@ -348,7 +354,8 @@ mod tests {
     }
 
     fn every_kind() -> Vec<Change> {
-        let (queue, pair) = (("G".into(), "T".into(), 3), ("a".into(), "b".into()));
+        let queue = ("G".into(), "T".into(), 3);
+        let pair = ("a".into(), "b".into());
         let range = InFlightRange { first: 4, count: 2, popped_at: Unix(5), visible_at: 6, redeliveries: 1 };
         let update = InFlightUpdate { next: 9, order: Some("x".into()), ranges: vec![range], removed: vec![1, 3] };
         vec![
@@ -411,7 +418,8 @@ mod tests {
 
     #[test]
     fn payload_of_format_3_is_decoded() {
-        let (version, topic) = (DataVersion::default(), plain_config("T", 3, 6));
+        let version = DataVersion::default();
+        let topic = plain_config("T", 3, 6);
         let offsets = |group: &str| {
             let entries = vec![GroupOffsets { topic: "T".into(), group: group.into(), queues: vec![(0, 7)] }];
             OffsetTable { version, entries, ..OffsetTable::default() }.to_file()

@@ -32,7 +32,8 @@ impl Identity {
 
     /// Returns the origin of the frames that node `id` sends.
     pub fn origin<'a>(&'a self, meta: &'a RaftMeta, id: u64, address: &'a str) -> Origin<'a> {
-        let (broker_name, segment_size) = (&*self.broker_name, self.segment_size);
+        let broker_name = &*self.broker_name;
+        let segment_size = self.segment_size;
         Origin { id, group: &meta.group, group_id: meta.group_id, broker_name, segment_size, address }
     }
 }
@@ -61,7 +62,8 @@ impl RaftNode {
         members.extend(to_members(&state.learners, true));
         skylark_core::sorted::sort_by(&mut members, |a, b| a.id.cmp(&b.id));
         self.peers.set(&members, self.id, self.tick_at);
-        (self.meta.members, self.joining_peer) = (members, None);
+        self.meta.members = members;
+        self.joining_peer = None;
         true
     }
 

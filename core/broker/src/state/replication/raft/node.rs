@@ -230,7 +230,8 @@ impl RaftNode {
         seed: u64,
         now: Instant,
     ) -> Self {
-        let (config, mut unused_key) = (&broker.raft, broker.raft.key_material);
+        let config = &broker.raft;
+        let mut unused_key = broker.raft.key_material;
         unused_key.0.iter_mut().zip(seed.to_be_bytes()).for_each(|(byte, seed)| *byte ^= seed);
         let mut meta = saved.unwrap_or_default();
         meta.group.clone_from(&config.group);
@@ -314,7 +315,8 @@ impl RaftNode {
     /// Stops copying the log from a peer. The node recovers its Raft state from the data received so far, and can then
     /// vote again.
     pub fn abort_catch_up(&mut self) {
-        (self.state, self.deferred_message) = (NodeState::Recovering, None);
+        self.state = NodeState::Recovering;
+        self.deferred_message = None;
     }
 
     pub fn entries(&self) -> Option<&RaftStorage> {
@@ -344,8 +346,10 @@ impl RaftNode {
     /// Starts the Raft state machine with the recovered entries.
     pub fn start(&mut self, mut entries: RaftStorage) {
         let state = &mut entries.state;
-        (state.hard_state.term, state.hard_state.vote) = (self.meta.term, self.meta.vote);
-        (state.hard_state.commit, state.conf_state) = (entries.commit_index, conf_state_of(&self.meta.members));
+        state.hard_state.term = self.meta.term;
+        state.hard_state.vote = self.meta.vote;
+        state.hard_state.commit = entries.commit_index;
+        state.conf_state = conf_state_of(&self.meta.members);
         let config = Config {
             id: self.id,
             election_tick: self.election_ticks,
@@ -375,7 +379,8 @@ impl RaftNode {
 
     /// Advances the Raft clock by one tick.
     pub fn tick(&mut self) {
-        let (may_campaign, min_ticks) = (self.may_campaign(), self.election_ticks);
+        let may_campaign = self.may_campaign();
+        let min_ticks = self.election_ticks;
         let Some((term, role)) = self.raw().map(|raw| (raw.raft.term, raw.raft.state)) else { return };
         if (self.election_timeout.term, self.election_timeout.role) != (term, role) {
             let ticks = min_ticks + (self.next_random() >> 33) as usize % min_ticks;
@@ -407,7 +412,8 @@ impl RaftNode {
     ///
     /// The learner's own vote does not count, so it needs a majority of the voters like any other candidate.
     fn campaign_as_learner(&mut self) {
-        let (id, ticks) = (self.id, LEARNER_ELECTION_TIMEOUTS * self.election_ticks);
+        let id = self.id;
+        let ticks = LEARNER_ELECTION_TIMEOUTS * self.election_ticks;
         let Some(raw) = self.raw_mut().filter(|raw| raw.raft.election_elapsed >= ticks) else { return };
         let members = &raw.store().state.conf_state;
         // The `raft` crate assumes that the leader of a group with one voter is that voter.
@@ -464,7 +470,8 @@ impl RaftNode {
                 return;
             }
             MessageType::MsgRequestVote if planted(Bug::VoteTwice) => {
-                (raw.raft.vote, raw.raft.leader_id) = (raft::INVALID_ID, raft::INVALID_ID);
+                raw.raft.vote = raft::INVALID_ID;
+                raw.raft.leader_id = raft::INVALID_ID;
             }
             MessageType::MsgTimeoutNow if is_lagging => return,
             // This node may have lost entries that the leader assumes it still has. Cap the commit index at the last
@@ -503,11 +510,13 @@ impl RaftNode {
     pub fn ready(&mut self) -> Option<(Vec<Entry>, bool)> {
         let raw = self.raw_mut().filter(|raw| raw.has_ready())?;
         let mut ready = raw.ready();
-        let (entries, state) = (ready.take_entries(), ready.hs().map(|state| (state.term, state.vote)));
+        let entries = ready.take_entries();
+        let state = ready.hs().map(|state| (state.term, state.vote));
         self.ready = Some(ready);
         let changed = state.is_some_and(|state| state != (self.meta.term, self.meta.vote));
         if let Some((term, vote)) = state {
-            (self.meta.term, self.meta.vote) = (term, vote);
+            self.meta.term = term;
+            self.meta.vote = vote;
         }
         Some((entries, changed))
     }
@@ -535,7 +544,8 @@ impl RaftNode {
             .take_persisted_messages()
             .into_iter()
             .partition(|message| message.msg_type == MessageType::MsgHeartbeatResponse && is_term_saved);
-        let (number, committed) = (ready.number(), ready.take_committed_entries());
+        let number = ready.number();
+        let committed = ready.take_committed_entries();
         let NodeState::Running(raw) = &mut self.state else { return empty() };
         raw.advance_append_async(ready);
         let mut changes = Vec::new();

@@ -177,7 +177,8 @@ impl Peers {
             peer.state = LinkState::Down(now.plus_ms(RETRY_MS));
             peer.queue.clear();
             peer.sender.reset();
-            (peer.requested_from, peer.loading) = (None, None);
+            peer.requested_from = None;
+            peer.loading = None;
         }
     }
 

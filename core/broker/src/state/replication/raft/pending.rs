@@ -86,7 +86,8 @@ impl LeaderState {
         tables.groups.changes.start();
         tables.groups.forbidden_changes.start();
         tables.offsets.start_tracking();
-        let (rows, in_flight) = (OrdMap::new(), OrdMap::new());
+        let rows = OrdMap::new();
+        let in_flight = OrdMap::new();
         Self {
             committed,
             rows,
@@ -215,8 +216,8 @@ impl LeaderState {
             }
             Row::Offset(queue) => {
                 let (group, topic, id) = &queue;
-                let (offset, is_reset) =
-                    (tables.offsets.get(group, topic, *id)?, tables.offsets.has_pending_reset(group, topic, *id));
+                let offset = tables.offsets.get(group, topic, *id)?;
+                let is_reset = tables.offsets.has_pending_reset(group, topic, *id);
                 Change::Offset(queue, offset, is_reset)
             }
             Row::LightOffset(pair) => {

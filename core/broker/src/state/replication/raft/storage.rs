@@ -139,7 +139,8 @@ impl Storage for RaftStorage {
         // An `Entry` holds almost no data, because its messages stay in the CommitLog. Apply `max_bytes` to the
         // entries' size in the CommitLog instead.
         let max_bytes = max_bytes.into().filter(|max_bytes| *max_bytes != raft::NO_LIMIT);
-        let (start, mut entries) = (self.end_of(low - 1), Vec::new());
+        let start = self.end_of(low - 1);
+        let mut entries = Vec::new();
         // The first entry of a restored group can contain any amount of data. A peer copies it in a catch-up instead.
         if max_bytes.is_some() && low <= self.commit_index && self.end_of(low).0 - start.0 > MAX_ENTRY_BYTES {
             return Err(StorageError::Compacted.into());
@@ -174,7 +175,8 @@ impl Storage for RaftStorage {
         if self.commit_index == 0 {
             return Err(StorageError::SnapshotTemporarilyUnavailable.into());
         }
-        (snapshot.metadata.index, snapshot.metadata.term) = (self.commit_index, meta.term);
+        snapshot.metadata.index = self.commit_index;
+        snapshot.metadata.term = meta.term;
         snapshot.metadata.conf_state = self.state.conf_state.clone();
         Ok(snapshot)
     }

@@ -63,7 +63,8 @@ impl Sender {
     ) -> Option<Vec<u8>> {
         let (frame, start) = self.partial.take()?;
         let end = frame.len().min(start + fragment_bytes);
-        let (offset, is_last) = ((start - RAFT_HEADER_BYTES) as u64, end == frame.len());
+        let offset = (start - RAFT_HEADER_BYTES) as u64;
+        let is_last = end == frame.len();
         let fragment = encode(RaftPayload::Fragment { offset, is_last, bytes: &frame[start..end] });
         self.sent += fragment.len() as u64;
         self.partial = (!is_last).then_some((frame, end));
@@ -156,7 +157,8 @@ mod tests {
 
     #[test]
     fn large_frame_is_sent_one_window_at_a_time() {
-        let (mut sender, mut reassembler) = (Sender::default(), Reassembler::default());
+        let mut sender = Sender::default();
+        let mut reassembler = Reassembler::default();
         let frame: Vec<u8> = (0..5000_u32).map(|n| n as u8).collect();
         assert_eq!(sender.start(frame.clone(), 100), None);
         assert!(!fill_window(&mut sender, &mut reassembler));

@@ -266,7 +266,8 @@ impl InFlight {
             state.due = state.due.min(state.next_due());
             self.due = self.due.min(state.due);
         }
-        let (first, next) = (state.first(), state.next);
+        let first = state.first();
+        let next = state.next;
         if first.is_none() {
             self.table.remove(group_queue);
         }
@@ -378,7 +379,9 @@ impl ConsumerOffsets {
         }
         if order.is_none() && state.order.is_some() {
             // An unordered pop discards the state of earlier orderly pops.
-            (state.messages, state.next, state.due) = (OrdMap::new(), next, NEVER);
+            state.messages = OrdMap::new();
+            state.next = next;
+            state.due = NEVER;
         }
         // An orderly pop rereads the queue up to offset `next`, and `offsets` lists the messages that it found. These
         // replace the in-flight messages below `next`. An old in-flight message that is missing from `offsets` no
@@ -440,7 +443,9 @@ impl ConsumerOffsets {
         let state = self.in_flight.table.get_mut(group_queue)?;
         let new = if state.order.is_some() { at } else { wall };
         let message = state.messages.get_mut(&offset).filter(|message| message.popped_at == at)?;
-        (message.popped_at, message.expires_at, message.is_suspended) = (new, until, suspend);
+        message.popped_at = new;
+        message.expires_at = until;
+        message.is_suspended = suspend;
         state.due = if state.order.is_some() { state.next_due() } else { state.due.min(until) };
         self.in_flight.due = self.in_flight.due.min(state.due);
         self.in_flight.changes.mark(group_queue, [offset]);
@@ -487,7 +492,8 @@ impl ConsumerOffsets {
     /// Returns up to `max` pops whose invisible time has expired, and the time of the next expiry. An unordered pop
     /// yields one item per message. An orderly (FIFO) pop yields one item for the whole queue.
     pub fn expired(&mut self, now: Instant, max: usize) -> (Vec<Expired>, Option<Instant>) {
-        let (mut expired, mut next) = (Vec::new(), NEVER);
+        let mut expired = Vec::new();
+        let mut next = NEVER;
         if self.in_flight.due > now {
             return (expired, (self.in_flight.due < NEVER).then_some(self.in_flight.due));
         }
@@ -592,7 +598,9 @@ mod tests {
     }
 
     fn popped(order: Option<&str>) -> (ConsumerOffsets, GroupQueue, Instant) {
-        let (mut offsets, group_queue, until) = (ConsumerOffsets::default(), test_queue(), NOW.mono.plus_ms(100));
+        let mut offsets = ConsumerOffsets::default();
+        let group_queue = test_queue();
+        let until = NOW.mono.plus_ms(100);
         offsets.commit("G", "T", 0, 5);
         assert_eq!(offsets.next_pop_offset(NOW.mono, &group_queue, order, 10), Some(5));
         assert_eq!(offsets.record_pop(&group_queue, 10, &[5, 6, 9], (NOW.wall, until), order), [0, 0, 0]);
@@ -670,8 +678,10 @@ mod tests {
     #[test]
     fn maximum_in_flight_state_round_trips() {
         // This test covers guarantee DEL-4.
-        let (mut offsets, until) = (ConsumerOffsets::default(), NOW.mono.plus_ms(9));
-        let (mut total, max) = (0, skylark_core::config::MAX_IN_FLIGHT_PER_QUEUE as usize);
+        let mut offsets = ConsumerOffsets::default();
+        let until = NOW.mono.plus_ms(9);
+        let mut total = 0;
+        let max = skylark_core::config::MAX_IN_FLIGHT_PER_QUEUE as usize;
         offsets.commit("G", "T", 0, 0);
         while let Some(next) = offsets.next_pop_offset(NOW.mono, &test_queue(), None, max) {
             // Give each message its own pop time. The saved table then needs a separate range for each, which is the

@@ -132,7 +132,8 @@ impl LightOffsets {
             }
             return old.offset != offset;
         }
-        let (group, parent) = (intern(&self.groups, group), intern(&self.groups_by_parent, parent_of(queue)));
+        let group = intern(&self.groups, group);
+        let parent = intern(&self.groups_by_parent, parent_of(queue));
         let queue = intern(&self.readers, queue);
         self.groups.entry(group.clone()).or_default().entry(parent.clone()).or_default().replace(&queue, Some(new));
         self.groups_by_parent.entry(parent).or_default().insert(group.clone());

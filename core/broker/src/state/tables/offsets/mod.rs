@@ -175,7 +175,8 @@ impl ConsumerOffsets {
 
     /// Records that an operator is overwriting offsets, so that slaves do not forward their older commits.
     pub fn count_reset(&mut self) {
-        (self.reset_count, self.dirty) = (self.reset_count.saturating_add(1), true);
+        self.reset_count = self.reset_count.saturating_add(1);
+        self.dirty = true;
     }
 
     /// Records the offset that a consumer group has pulled up to, whether or not it has committed that offset.
@@ -270,7 +271,8 @@ impl ConsumerOffsets {
     pub fn remove_topic(&mut self, topic: &str) {
         self.subscriptions.remove(None, Some(topic));
         if self.light.remove_parent(topic) {
-            (self.dirty, self.touched) = (true, None);
+            self.dirty = true;
+            self.touched = None;
         }
         self.in_flight.retain(|(_, other, _)| other != topic);
         self.resets.retain(|(_, other, _), _| other != topic);
@@ -294,7 +296,8 @@ impl ConsumerOffsets {
     pub fn remove_group(&mut self, group: &str) {
         self.record_former_reader(group, None);
         if self.light.remove_group(group) {
-            (self.dirty, self.touched) = (true, None);
+            self.dirty = true;
+            self.touched = None;
         }
         self.remove_offsets(group, None);
     }

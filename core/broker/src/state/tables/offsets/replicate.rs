@@ -103,7 +103,9 @@ impl ConsumerOffsets {
         }
         in_flight.count += state.messages.len();
         // The first scan for expired messages computes the real deadlines.
-        (state.next, state.due, in_flight.due) = (update.next, Instant(0), Instant(0));
+        state.next = update.next;
+        state.due = Instant(0);
+        in_flight.due = Instant(0);
         state.order.clone_from(&update.order);
         state.cursors.clear();
         if state.first().is_none() {
@@ -132,8 +134,10 @@ mod tests {
     #[test]
     fn partly_replicated_pops_skip_no_message() {
         // This test covers guarantee DEL-1.
-        let (now, queue) = (Now { mono: Instant(0), wall: Unix(1000) }, ("G".into(), "T".into(), 0));
-        let (mut leader, mut follower) = (ConsumerOffsets::default(), ConsumerOffsets::default());
+        let now = Now { mono: Instant(0), wall: Unix(1000) };
+        let queue = ("G".into(), "T".into(), 0);
+        let mut leader = ConsumerOffsets::default();
+        let mut follower = ConsumerOffsets::default();
         leader.start_tracking();
         let popped: Vec<i64> = (0..300).collect();
         leader.record_pop(&queue, 300, &popped, (now.wall, now.mono.plus_ms(50)), None);

@@ -148,7 +148,9 @@ impl ConsumerOffsets {
         let mut row = SavedSubscription { used_at: now.0, ..self.subscription_or_new(now, group, topic) };
         if !has_filter(&row) {
             let from: Vec<_> = (0..MAX_QUEUES).map(|id| self.fetched(group, topic, id)).collect();
-            (row.is_sql, row.filter, row.filter_from) = (is_sql, filter.map(String::from), from);
+            row.is_sql = is_sql;
+            row.filter = filter.map(String::from);
+            row.filter_from = from;
         }
         self.put_subscription(row);
     }

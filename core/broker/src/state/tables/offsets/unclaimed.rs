@@ -55,7 +55,8 @@ impl ConsumerOffsets {
         let has_room = state.overflow.len() == 0 && state.messages.len() <= MAX_ENTRIES;
         for offset in offsets {
             if has_room && let Some(message) = state.messages.get_mut(offset) {
-                (message.redeliveries, message.is_suspended) = (UNCLAIMED, true);
+                message.redeliveries = UNCLAIMED;
+                message.is_suspended = true;
             } else if state.messages.remove(offset).is_some() {
                 self.in_flight.count -= 1;
                 state.overflow.insert(*offset..offset + 1);

@@ -60,7 +60,8 @@ impl<S: Store> Broker<S> {
             return self.fail_replication(now, reason);
         }
         if let Some(master) = &mut self.replication.master {
-            (master.is_shorter, master.lacks_last) = (false, false);
+            master.is_shorter = false;
+            master.lacks_last = false;
             master.accepts_handshake =
                 value("authenticationEnabled=") == Some("true") && value("haAllowUnauthenticated=").is_some();
         }
@@ -193,7 +194,8 @@ impl<S: Store> Broker<S> {
         {
             let mirror = &mut self.replication.mirror;
             if mirror.start < at && self.log.released() <= at {
-                (master.awaits_parts, mirror.is_stale) = (true, true);
+                master.awaits_parts = true;
+                mirror.is_stale = true;
                 return self.pause_fetch(now, crate::state::replication::master_link::RETRY_MS);
             }
         }

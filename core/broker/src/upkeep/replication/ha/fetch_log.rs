@@ -182,7 +182,8 @@ impl<S: Store> Broker<S> {
                 _ => Request::TopicConfigs,
             },
         };
-        let (request_id, end) = (self.send_request(conn, &request), self.log.end());
+        let request_id = self.send_request(conn, &request);
+        let end = self.log.end();
         if let Some(master) = &mut self.replication.master {
             if query == MasterQuery::Table(0) {
                 master.sync_start_pos = end;
@@ -357,7 +358,9 @@ impl<S: Store> Broker<S> {
         if !self.append_buffered(now) {
             return Admission::WouldBlock;
         }
-        let (segment, end, is_empty) = (self.log.segment_size(), self.log.end(), self.log.start() == self.log.end());
+        let segment = self.log.segment_size();
+        let end = self.log.end();
+        let is_empty = self.log.start() == self.log.end();
         let Some(stream) = self.replication.master.as_mut().and_then(|master| master.stream(conn)) else {
             return Admission::Accepted;
         };
@@ -427,7 +430,8 @@ impl<S: Store> Broker<S> {
             return;
         }
         let has_capacity = self.append_buffered(now);
-        let (end, visible) = (self.log.end(), self.log.visible());
+        let end = self.log.end();
+        let visible = self.log.visible();
         if end == visible
             && self.replication.master.as_mut().is_some_and(|master| core::mem::take(&mut master.needs_topic_scan))
         {

@@ -25,7 +25,8 @@ impl<S: Store> Broker<S> {
         // A slave that has received a filler asks for the next segment instead of a long padding.
         let next_segment = self.log.segment_end(slave.next);
         if at == next_segment.0 as i64 && next_segment <= self.log.visible() && slave.next > slave.acked_offset {
-            (slave.next, slave.loading) = (next_segment, None);
+            slave.next = next_segment;
+            slave.loading = None;
         }
         if !slave.on_report(now.mono, at) {
             return self.refuse_slave(
@@ -41,7 +42,8 @@ impl<S: Store> Broker<S> {
     }
 
     fn add_slave(&mut self, now: Now, conn: ConnId, at: i64) {
-        let (start, end) = (self.log.start(), self.log.visible());
+        let start = self.log.start();
+        let end = self.log.visible();
         let at = match u64::try_from(at).map(LogPos) {
             // An empty slave receives the whole retained log.
             Ok(LogPos(0)) => start,
@@ -102,9 +104,12 @@ impl<S: Store> Broker<S> {
         if self.replication.slaves.is_empty() {
             return;
         }
-        let (end, segment, is_urgent) =
-            (self.log.visible(), self.log.segment_size(), self.log.is_awaited(Watermark::Replicated));
-        let (mut missing, mut corrupt, mut overtaken) = (Vec::new(), Vec::new(), Vec::new());
+        let end = self.log.visible();
+        let segment = self.log.segment_size();
+        let is_urgent = self.log.is_awaited(Watermark::Replicated);
+        let mut missing = Vec::new();
+        let mut corrupt = Vec::new();
+        let mut overtaken = Vec::new();
         for (conn, slave) in self.replication.slaves.iter_mut() {
             while let Some(len) = slave.next_chunk_len(now.mono, end, segment, is_urgent) {
                 let len = self.log.verified_len(slave.next, len);
@@ -149,7 +154,8 @@ impl<S: Store> Broker<S> {
     /// verification fails at such a position, the broker retries from the start of the segment.
     pub(crate) fn on_verified_for_slaves(&mut self, now: Now, at: LogPos) {
         let segment = self.log.segment_size();
-        let (mut missing, mut corrupt) = (Vec::new(), Vec::new());
+        let mut missing = Vec::new();
+        let mut corrupt = Vec::new();
         for (conn, slave) in self.replication.slaves.iter_mut().filter(|(_, slave)| slave.loading == Some(at)) {
             let start = LogPos(slave.next.0 - slave.next.0 % segment);
             slave.loading = match self.log.verified_len(at, (segment - at.0 % segment) as usize) {

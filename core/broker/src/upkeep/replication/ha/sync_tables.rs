@@ -117,7 +117,8 @@ impl<S: Store> Broker<S> {
         let queues = self.log.queues();
         let Some(key) = queues.topic_key(topic) else { return false };
         (0..queues.queue_count(key)).any(|id| {
-            let (range, next) = (queues.range(key, id), queues.next_offset(key, id));
+            let range = queues.range(key, id);
+            let next = queues.next_offset(key, id);
             // Check the queue's last message. If it is in the log but not yet in the ConsumeQueue, assume that it is
             // after `at`. If its ConsumeQueue entry was evicted from memory, assume that it is before `at`.
             let last = || queues.unit(key, id, range.end - 1).ok().flatten();

@@ -57,7 +57,8 @@ impl<S: Store> Broker<S> {
             Change::User(..) => self.writer.mark_changed(Table::Users),
             _ => {}
         }
-        let (now, log) = (self.now, &mut self.log);
+        let now = self.now;
+        let log = &mut self.log;
         if let Some(leader) = &mut node.serving {
             // The broker's own tables have had this change since the request.
             return apply_to(&mut leader.committed, now, change, |name| log.topic(name));

@@ -60,7 +60,8 @@ impl<S: Store> RaftContext<'_, S> {
             return;
         }
         let writer = &mut *self.writer;
-        let (node, config) = (&mut *self.node, &self.config.raft);
+        let node = &mut *self.node;
+        let config = &self.config.raft;
         if node.is_new() {
             if config.members.iter().any(|(id, _)| *id != config.id) {
                 node.state = NodeState::Bootstrapping(OrdMap::new());
@@ -96,7 +97,8 @@ impl<S: Store> RaftContext<'_, S> {
 
     /// Reads the last committed entry and all later entries from the log.
     fn recover_entries(&mut self) -> Result<RecoveredEntries, CacheMiss> {
-        let (topic, end) = (self.log.topic(RAFT_TOPIC), self.log.end());
+        let topic = self.log.topic(RAFT_TOPIC);
+        let end = self.log.end();
         let dispatched = self.log.queues().range(topic, 0);
         let undispatched: Vec<(u64, CqUnit)> = self.log.undispatched(topic).collect();
         // `anchor` is the last committed Raft entry, or has index 0 if there is none. The recovered entries start right
@@ -125,7 +127,8 @@ impl<S: Store> RaftContext<'_, S> {
         let corrupt =
             self.log.corrupt_ranges().iter().map(|corrupt| corrupt.at).filter(|at| *at >= entries_start && *at < end);
         let intact_end = corrupt.min().unwrap_or(end);
-        let (mut list, mut newest) = (VecDeque::new(), (anchor.1.term, anchor.0));
+        let mut list = VecDeque::new();
+        let mut newest = (anchor.1.term, anchor.0);
         for (offset, unit) in undispatched {
             let (term, has_content) = decode_tag(unit.tags);
             newest = (term, index(offset));
@@ -175,7 +178,8 @@ impl<S: Store> RaftContext<'_, S> {
     /// Requests the status of all peers while bootstrapping or after a loss of log entries. Requests the next log chunk
     /// while catching up.
     pub(super) fn probe_peers(&mut self) {
-        let (now, has_data) = (self.now.mono, self.has_data());
+        let now = self.now.mono;
+        let has_data = self.has_data();
         let node = &mut *self.node;
         let frames = match &mut node.state {
             NodeState::Bootstrapping(_) => {
@@ -192,7 +196,8 @@ impl<S: Store> RaftContext<'_, S> {
             }
             NodeState::CatchingUp(catch_up) if catch_up.retry_at <= now => {
                 catch_up.retry_at = now.plus_ms(CATCH_UP_RETRY_MS);
-                let (from, next) = (catch_up.from, catch_up.next);
+                let from = catch_up.from;
+                let next = catch_up.next;
                 Vec::from([(from, node.encode_frame(RaftPayload::FetchLog(next)))])
             }
             _ => return,
@@ -315,7 +320,8 @@ impl<S: Store> RaftContext<'_, S> {
             return;
         };
         node.peers.set(&meta.members, config.id, self.now.mono);
-        (node.meta, node.state) = (meta, NodeState::Recovering);
+        node.meta = meta;
+        node.state = NodeState::Recovering;
         self.writer.mark_changed(Table::Replica);
     }
 
@@ -333,7 +339,8 @@ impl<S: Store> RaftContext<'_, S> {
     fn bootstrap_group(&mut self) {
         let has_entries =
             self.log.queues().topic_key(RAFT_TOPIC).is_some_and(|key| self.log.queues().next_offset(key, 0) > 0);
-        let (node, config) = (&mut *self.node, &self.config.raft);
+        let node = &mut *self.node;
+        let config = &self.config.raft;
         let NodeState::Bootstrapping(statuses) = &node.state else { return };
         // This node may be a member that has lost the record of its votes.
         if has_entries && statuses.values().any(|status| !status.is_new) {
@@ -363,7 +370,8 @@ impl<S: Store> RaftContext<'_, S> {
     /// Starts copying the leader's CommitLog up to `target`, because this node lacks the log data that `message` refers
     /// to. If `message` is a Raft snapshot, `membership` is its encoded member list.
     pub(super) fn start_catch_up(&mut self, message: Message, target: LogPos, membership: &[u8]) -> Admission {
-        let (has_log, now) = (self.has_log(), self.now.mono);
+        let has_log = self.has_log();
+        let now = self.now.mono;
         let node = &mut *self.node;
         let Some(entries) = node.entries() else { return Admission::Accepted };
         // Committed data is identical on all nodes, so copying can start at the end of the locally committed entries.
@@ -389,7 +397,8 @@ impl<S: Store> RaftContext<'_, S> {
             node.deferred_message = Some(message);
         }
         // A catch-up copies raw log bytes and does not apply the table changes in them, so this node needs a snapshot.
-        (node.meta.lacks_tables, node.table_sync) = (true, TableSync::Idle);
+        node.meta.lacks_tables = true;
+        node.table_sync = TableSync::Idle;
         self.writer.mark_changed(Table::Replica);
         let members = RaftMeta::decode(membership).map(|table| table.members).unwrap_or_default();
         node.state = NodeState::CatchingUp(CatchUp {
@@ -412,7 +421,8 @@ impl<S: Store> RaftContext<'_, S> {
     /// leader's log did. The new leader may have retained older segments, and would then send data from before that
     /// start.
     fn reset_log_to_zero(&mut self) -> Admission {
-        let (writer, node) = (&mut *self.writer, &mut *self.node);
+        let writer = &mut *self.writer;
+        let node = &mut *self.node;
         if !node.meta.empty_queues.is_empty() {
             node.meta.empty_queues.clear();
             writer.mark_changed(Table::Replica);
@@ -427,7 +437,9 @@ impl<S: Store> RaftContext<'_, S> {
 
     /// Handles a chunk of the leader's log during catch-up.
     pub(super) fn on_catch_up_data(&mut self, from: u64, at: LogPos, log: &[u8]) -> Admission {
-        let (now, end, segment) = (self.now, self.log.end(), self.log.segment_size());
+        let now = self.now;
+        let end = self.log.end();
+        let segment = self.log.segment_size();
         if self.log.is_truncating() || self.log.watermark(Watermark::Written) < end {
             return Admission::WouldBlock;
         }
@@ -486,7 +498,8 @@ impl<S: Store> RaftContext<'_, S> {
         let NodeState::CatchingUp(catch_up) = &mut node.state else { return Admission::Accepted };
         // A full disk would refuse the same chunk again at once.
         if differs || next > at || !self.log.is_storage_full() {
-            (catch_up.next, catch_up.retry_at) = (next, now.mono);
+            catch_up.next = next;
+            catch_up.retry_at = now.mono;
         }
         if next >= catch_up.target {
             let members = core::mem::take(&mut catch_up.members);

@@ -30,9 +30,11 @@ const MIN_CONNECTION_TIMEOUT_MS: u64 = 5000;
 impl<S: Store> RaftContext<'_, S> {
     /// Records that peer `from` is reachable and has received this node's data up to the byte count `received`.
     pub(super) fn on_pong(&mut self, from: u64, received: u64) {
-        let (node, now) = (&mut *self.node, self.now.mono);
+        let node = &mut *self.node;
+        let now = self.now.mono;
         let Some(peer) = node.peers.0.get_mut(&from) else { return };
-        (peer.verified_at, peer.last_contact) = (now, now);
+        peer.verified_at = now;
+        peer.last_contact = now;
         if peer.is_reachable.replace(true) == Some(false) {
             self.out.push_back(Output::Event(ServerEvent::RaftPeerReachable { peer: member_name(from) }));
         }
@@ -50,7 +52,8 @@ impl<S: Store> RaftContext<'_, S> {
     /// TCP can take many minutes to detect a connection whose packets are dropped. Returns `false` if no check is due.
     pub(super) fn check_connections(&mut self) -> bool {
         let timeout_ms = MIN_CONNECTION_TIMEOUT_MS.max(3 * self.config.raft.election_timeout_ms as u64);
-        let (node, now) = (&mut *self.node, self.now.mono);
+        let node = &mut *self.node;
+        let now = self.now.mono;
         if node.ping_at > now {
             return false;
         }
@@ -61,7 +64,8 @@ impl<S: Store> RaftContext<'_, S> {
             if now.ms_since(peer.last_contact) >= timeout_ms && peer.is_reachable.replace(false) != Some(false) {
                 peer.committed = None;
                 let reason = peer.dial_error.clone().unwrap_or_else(|| "no response".into());
-                let (peer, address) = (member_name(id), peer.address.clone());
+                let address = peer.address.clone();
+                let peer = member_name(id);
                 self.out.push_back(Output::Event(ServerEvent::RaftPeerUnreachable { peer, address, reason }));
             }
             let LinkState::Up(conn) = peer.state else { continue };
@@ -152,7 +156,9 @@ impl<S: Store> Broker<S> {
     pub(crate) fn on_peer_linked(&mut self, link: LinkId, conn: ConnId) -> bool {
         let (Some(id), Some(mut raft)) = (Peers::id_of_link(link), self.raft()) else { return false };
         if let Some(peer) = raft.node.peers.0.get_mut(&id) {
-            (peer.state, peer.verified_at, peer.dial_error) = (LinkState::Up(conn), raft.now.mono, None);
+            peer.state = LinkState::Up(conn);
+            peer.verified_at = raft.now.mono;
+            peer.dial_error = None;
             raft.node.share_keys();
             raft.log.retry_lost_records();
         } else {
@@ -244,7 +250,8 @@ impl<S: Store, A> DataSource<'_, S, A> {
 /// Reads the log range `at..end`. Fails if part of the range must first be loaded from storage and have its checksums
 /// verified. The error is the position at which that part starts.
 fn read_range<S: Store, A>(log: &Log<S, A>, at: LogPos, end: LogPos) -> Result<Vec<u8>, LogPos> {
-    let (mut bytes, mut next) = (Vec::with_capacity((end.0 - at.0) as usize), at);
+    let mut bytes = Vec::with_capacity((end.0 - at.0) as usize);
+    let mut next = at;
     while next < end {
         let len = log.verified_len(next, (end.0 - next.0) as usize);
         let Some(ReadResult::Ready(slice)) = (len > 0).then(|| log.read_local(next, len)) else { return Err(next) };
@@ -256,7 +263,8 @@ fn read_range<S: Store, A>(log: &Log<S, A>, at: LogPos, end: LogPos) -> Result<V
 
 /// Like [`read_range`], but omits the padding after each filler.
 fn read_unpadded<S: Store, A>(log: &Log<S, A>, mut at: LogPos, end: LogPos) -> Result<Vec<u8>, LogPos> {
-    let (mut bytes, mut next) = (Vec::new(), at);
+    let mut bytes = Vec::new();
+    let mut next = at;
     while log.segment_end(at) < end {
         let header = read_range(log, next, next.plus(FILLER_LEN))?;
         if header.ends_with(&FILLER_MAGIC.to_be_bytes()) {

@@ -17,7 +17,8 @@ impl<S: Store> Broker<S> {
         let Some(node) = &mut self.replication.raft else { return };
         node.identity.broker_name.clone_from(&self.config.name);
         node.identity.segment_size = self.log.segment_size();
-        (self.config.role, self.config.id) = (Role::Slave, node.id as i64);
+        self.config.role = Role::Slave;
+        self.config.id = node.id as i64;
         if let Some(mut raft) = self.raft().filter(|raft| !raft.node.is_new()) {
             raft.forget_locks();
         }
@@ -129,7 +130,9 @@ mod tests {
     #[test]
     fn node_halts_before_an_entry_with_an_unknown_change() {
         let mut config = BrokerConfig::default();
-        (config.raft.enabled, config.raft.id, config.raft.members) = (true, 1, [(1, "10.0.0.1:1".into())].into());
+        config.raft.enabled = true;
+        config.raft.id = 1;
+        config.raft.members = [(1, "10.0.0.1:1".into())].into();
         let mut node = TestBroker::new(config);
         (0..100).for_each(|_| node.advance(100));
         let visible = node.broker.status().visible;

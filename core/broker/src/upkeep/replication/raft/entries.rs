@@ -76,9 +76,12 @@ impl<S: Store> RaftContext<'_, S> {
             _ => EntryPayload::ConfChange(&entry.data),
         };
         let marker = EntryMarker { term: entry.term, start, payload };
-        let (body, host, now) = (marker.encode(), self.config.host, self.now.wall);
+        let body = marker.encode();
+        let host = self.config.host;
+        let now = self.now.wall;
         let record = NewRecord { body: &body, ..NewRecord::internal(RAFT_TOPIC, host, now) };
-        let (topic, len) = (self.log.topic(RAFT_TOPIC), record.size().ok()?);
+        let topic = self.log.topic(RAFT_TOPIC);
+        let len = record.size().ok()?;
         let appended =
             self.log.append((topic, 0), &mut [(record, marker.tag(), &SystemProperties::parse(""))], len).ok()?;
         Some(EntryMeta::new(entry, appended.end))
@@ -231,7 +234,8 @@ impl<S: Store> RaftContext<'_, S> {
 
 /// Splits the bytes of the log range `range` into those of each segment, with their positions. They may lack the padding.
 fn split_by_segment(range: Range<LogPos>, mut bytes: &[u8], segment: u64) -> impl Iterator<Item = (LogPos, &[u8])> {
-    let (mut at, is_padded) = (range.start, range.start.plus(bytes.len() as u64) >= range.end);
+    let mut at = range.start;
+    let is_padded = range.start.plus(bytes.len() as u64) >= range.end;
     core::iter::from_fn(move || {
         let rest = segment - at.0 % segment;
         let len = if is_padded || at.plus(rest) >= range.end { rest as usize } else { len_with_filler(bytes) };

@@ -45,7 +45,8 @@ impl<S: Store> Broker<S> {
             let reason = format!("{MAX_FORWARDED} requests are already waiting for the Raft leader; retry the request");
             return Err(Refusal::new(Code::SYSTEM_BUSY, reason));
         }
-        let (id, mut frame) = (node.next_random(), Vec::new());
+        let id = node.next_random();
+        let mut frame = Vec::new();
         encode::request(request, RequestId(0), false, &mut frame);
         let forward = node.encode_frame(RaftPayload::Tables(TableMessage::Forward { id, frame: &frame }));
         node.peers.enqueue(leader, PeerMessage::Encoded(forward));
@@ -70,7 +71,8 @@ impl<S: Store> Broker<S> {
     }
 
     fn change_user(&mut self, request: &Auth<'_>, caller: Option<ConnId>) -> Result<(), Refusal> {
-        let (name, mut access) = (Users::changed_by(request).unwrap_or_default(), Arc::clone(&self.tables.access));
+        let name = Users::changed_by(request).unwrap_or_default();
+        let mut access = Arc::clone(&self.tables.access);
         if !access.users().is_repeat(request) {
             AccessControl::handle(&mut access, request, self.now.wall)?;
         }
@@ -120,7 +122,8 @@ impl<S: Store> Broker<S> {
 
     /// Executes a request that a follower has authorized. On success, its change is in the log.
     fn execute_forwarded(&mut self, frame: &[u8]) -> Result<(), Refusal> {
-        let (mut bytes, mut frames) = (Vec::from(frame), Frames::new());
+        let mut bytes = Vec::from(frame);
+        let mut frames = Frames::new();
         let is_valid = frames.split(&mut bytes, frame.len()).is_ok();
         let frame = frames.get(0, &bytes).filter(|_| is_valid && !self.is_raft_follower()).ok_or_else(not_committed)?;
         self.execute_on_leader(&Request::decode(&frame)?, None)?;
@@ -132,7 +135,8 @@ impl<S: Store> Broker<S> {
     pub(super) fn finish_forwarded(&mut self) {
         let committed = self.log.watermark(Watermark::Committed);
         let Some(node) = self.replication.raft.as_mut().filter(|node| !node.forwarded.is_empty()) else { return };
-        let (term, now) = (node.meta.term, self.now.mono);
+        let term = node.meta.term;
+        let now = self.now.mono;
         // In another term, a different entry may end at the same position.
         let is_done = |request: &LeaderRequest| request.term == term && request.end.is_some_and(|end| end <= committed);
         let is_over = |request: &mut LeaderRequest| is_done(request) || request.term != term || request.deadline <= now;

@@ -23,7 +23,8 @@ impl<S: Store> RaftContext<'_, S> {
     /// messages after the last inherited entry, such as those that a standalone broker has stored. The node saves the
     /// new term only after the marker is flushed, so a crash merely repeats these steps.
     pub(super) fn close_inherited_log(&mut self, entries_end: LogPos, last_term: u64) -> bool {
-        let (topic, end) = (self.log.topic(RAFT_TOPIC), self.log.end());
+        let topic = self.log.topic(RAFT_TOPIC);
+        let end = self.log.end();
         let node = &mut *self.node;
         let is_first_node = node.meta.term == 0 && node.peers.0.is_empty();
         if !is_first_node || self.log.queues().next_offset(topic, 0) == 0 {

@@ -44,7 +44,8 @@ impl<S: Store> Broker<S> {
 
     /// Returns this node's view of its Raft group, or `None` if the broker is not in a Raft group.
     pub(crate) fn raft_group_status(&self) -> Option<ReplicationStatus> {
-        let (node, health) = (self.replication.raft.as_ref()?, self.raft_health()?);
+        let node = self.replication.raft.as_ref()?;
+        let health = self.raft_health()?;
         let own_name = member_name(node.id);
         let is_candidate =
             node.raw().is_some_and(|raw| matches!(raw.raft.state, StateRole::Candidate | StateRole::PreCandidate));

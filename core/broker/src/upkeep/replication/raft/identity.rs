@@ -39,7 +39,9 @@ impl RaftNode {
         let own = self.identity.origin(&self.meta, self.id, &self.address);
         let name = || member_name(peer.id);
         if peer.group != own.group {
-            let (name, theirs, ours) = (name(), peer.group.escape_debug(), own.group);
+            let name = name();
+            let theirs = peer.group.escape_debug();
+            let ours = own.group;
             Some(format!("{name} is in Raft group {theirs}, but this broker is in {ours}; check dLegerGroup"))
         } else if peer.group_id != own.group_id && peer.group_id != 0 && own.group_id != 0 {
             Some(format!(
@@ -51,10 +53,14 @@ impl RaftNode {
                 own.group_id
             ))
         } else if peer.broker_name != own.broker_name {
-            let (name, theirs, ours) = (name(), peer.broker_name.escape_debug(), own.broker_name);
+            let name = name();
+            let theirs = peer.broker_name.escape_debug();
+            let ours = own.broker_name;
             Some(format!("{name} has brokerName={theirs}, but this broker has {ours}; use the same value on all nodes"))
         } else if peer.segment_size != own.segment_size {
-            let (name, theirs, ours) = (name(), peer.segment_size, own.segment_size);
+            let name = name();
+            let theirs = peer.segment_size;
+            let ours = own.segment_size;
             Some(format!(
                 "{name} has mappedFileSizeCommitLog={theirs}, but this broker has {ours}; restart the node that differs \
                  from the group with the group's value and an empty store directory"
@@ -119,7 +125,8 @@ impl<S: Store> RaftContext<'_, S> {
 
     /// Decides whether this node belongs to its group, and logs when it stops belonging.
     pub(super) fn update_exclusion(&mut self, now: Instant) {
-        let (node, configured) = (&mut *self.node, &self.config.raft.members);
+        let node = &mut *self.node;
+        let configured = &self.config.raft.members;
         let identity = &mut node.identity;
         identity.rejections.retain(|_, (_, at)| now.ms_since(*at) < REJECTION_MEMORY_MS);
         // A peer counts only if the real member with its id is silent. Otherwise, another group that dials this node by

@@ -38,7 +38,8 @@ impl<S: Store> Broker<S> {
             // On a slow link, the peer's `Pong` can wait for a long time behind its log data. As long as that data
             // arrives, a missing `Pong` is therefore no sign of a dead connection.
             if payload.has_log_data() {
-                (peer.verified_at, peer.last_contact) = (now.mono, now.mono);
+                peer.verified_at = now.mono;
+                peer.last_contact = now.mono;
             }
         } else if let (RaftPayload::Ping(_), Some(response)) = (&payload, node.not_member_response()) {
             // This node has no connection of its own to a node that is not a member.
@@ -112,7 +113,9 @@ impl<S: Store> Broker<S> {
             RaftPayload::Status(status) => raft.on_peer_status(from, status),
             RaftPayload::FetchLog(at) => {
                 if let Some(peer) = node.peers.0.get_mut(&from) {
-                    (peer.requested_from, peer.loading, peer.snapshot_active_at) = (Some(at), None, now.mono);
+                    peer.requested_from = Some(at);
+                    peer.loading = None;
+                    peer.snapshot_active_at = now.mono;
                 }
             }
             RaftPayload::LogData { at, log } if node.raw().is_some() => self.on_repair_data(from, at, log),
@@ -120,7 +123,8 @@ impl<S: Store> Broker<S> {
             // A halted node does not respond, so that its peers report it as unreachable.
             RaftPayload::Ping(_) if matches!(node.state, NodeState::Halted) => {}
             RaftPayload::Ping(received) => {
-                let (is_current, committed) = (node.is_current(), node.committed);
+                let is_current = node.is_current();
+                let committed = node.committed;
                 let frame = node.encode_frame(RaftPayload::Pong {
                     received,
                     can_serve,
@@ -132,7 +136,9 @@ impl<S: Store> Broker<S> {
             }
             RaftPayload::Pong { received, can_serve, is_out_of_space, is_current, committed } => {
                 if let Some(peer) = node.peers.0.get_mut(&from) {
-                    (peer.can_serve, peer.is_current, peer.committed) = (can_serve, is_current, Some(committed));
+                    peer.can_serve = can_serve;
+                    peer.is_current = is_current;
+                    peer.committed = Some(committed);
                     peer.is_out_of_space = is_out_of_space;
                 }
                 raft.on_pong(from, received);

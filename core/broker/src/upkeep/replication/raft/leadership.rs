@@ -29,7 +29,8 @@ impl<S: Store> Broker<S> {
     pub(crate) fn sync_raft_role(&mut self) {
         let visible = self.log.visible();
         let Some(node) = &self.replication.raft else { return };
-        let (is_leader, term) = (node.is_leader(), node.meta.term);
+        let is_leader = node.is_leader();
+        let term = node.meta.term;
         let is_caught_up = node.entries().is_some_and(|entries| {
             let last_committed = entries.get(entries.commit_index);
             last_committed.is_some_and(|meta| meta.term == term && meta.end <= visible)
@@ -47,7 +48,8 @@ impl<S: Store> Broker<S> {
         let Some(node) = &mut self.replication.raft else { return };
         node.serving = Some(Box::new(LeaderState::new(&mut self.tables, node.meta.term, now.mono)));
         self.out.push_back(Output::Event(ServerEvent::BecameLeader { term: node.meta.term }));
-        (self.config.role, self.config.id) = (Role::SyncMaster, 0);
+        self.config.role = Role::SyncMaster;
+        self.config.id = 0;
         self.history.own_from = self.log.end();
         node.table_sync = TableSync::Idle;
         if core::mem::take(&mut node.meta.tables_outdated) {
@@ -78,8 +80,10 @@ impl<S: Store> Broker<S> {
     fn become_follower(&mut self) {
         let Some(node) = &mut self.replication.raft else { return };
         let Some(leader) = node.serving.take() else { return };
-        (node.repair_request, node.corrupt_record) = (None, None);
-        (self.config.role, self.config.id) = (Role::Slave, node.id as i64);
+        node.repair_request = None;
+        node.corrupt_record = None;
+        self.config.role = Role::Slave;
+        self.config.id = node.id as i64;
         self.out.push_back(Output::Event(ServerEvent::BecameFollower { term: node.meta.term }));
         self.restart = None;
         self.lanes.on_leadership_lost();
@@ -169,7 +173,8 @@ impl<S: Store> Broker<S> {
     /// leader is known to wait for the first commit of its term, because it refuses sends until then.
     pub fn raft_leader_address(&self) -> Option<&str> {
         let node = self.replication.raft.as_ref()?;
-        let (leader, entries) = (node.peers.0.get(&node.leader()?)?, node.entries()?);
+        let leader = node.peers.0.get(&node.leader()?)?;
+        let entries = node.entries()?;
         let is_starting = entries.last_term_index().0 == node.meta.term
             && entries.get(entries.commit_index).is_some_and(|entry| entry.term < node.meta.term);
         (!is_starting).then_some(&*leader.client_address)

@@ -42,7 +42,8 @@ impl<S: Store> Broker<S> {
         leader.put(Row::LocksStart, Change::LocksStart);
         for (group, (topic, queue_id), lock) in self.clients.locks.entries() {
             let queue: GroupQueue = (group.into(), self.log.queues().topic_name(topic).into(), queue_id);
-            let (client, remaining_ms) = (lock.client.clone(), Some(lock.expires_at.ms_since(now)));
+            let client = lock.client.clone();
+            let remaining_ms = Some(lock.expires_at.ms_since(now));
             leader.put(Row::Lock(queue.clone()), Change::Lock { queue, client, held: lock.held, remaining_ms });
         }
         leader.put(Row::LocksEnd, Change::LocksEnd { incomplete_ms: node.locks_known_at.ms_since(now) });

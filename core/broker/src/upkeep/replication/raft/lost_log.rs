@@ -51,14 +51,16 @@ impl<S: Store> RaftContext<'_, S> {
         node.peers.set(&members, node.id, self.now.mono);
         let from_all = node.peers.0.keys().all(|id| statuses.contains_key(id)).then_some(newest.last_entry);
         if let Some(entry) = from_leader.or(from_all) {
-            (node.meta.min_vote_entry, node.meta.has_lost_log) = (entry.max(node.meta.min_vote_entry), false);
+            node.meta.min_vote_entry = entry.max(node.meta.min_vote_entry);
+            node.meta.has_lost_log = false;
             self.writer.mark_changed(Table::Replica);
         }
     }
 
     /// Schedules a write of the latest committed entry to `replica.json`, if one is due.
     pub(super) fn record_commit(&mut self, now: Instant) {
-        let (writer, node) = (&mut *self.writer, &mut *self.node);
+        let writer = &mut *self.writer;
+        let node = &mut *self.node;
         let is_saved = writer.saved_version(Table::Replica) == writer.version(Table::Replica);
         // A node without peers could never get lost entries back, so it must remain able to lead without them.
         if now < node.record_commit_at || !is_saved || node.peers.0.is_empty() {
@@ -67,7 +69,8 @@ impl<S: Store> RaftContext<'_, S> {
         let committed = |entries: &RaftStorage| Some((entries.get(entries.commit_index)?.term, entries.commit_index));
         if let Some(entry) = node.entries().and_then(committed).filter(|entry| *entry > node.meta.min_vote_entry) {
             let interval = if self.config.in_browser { BROWSER_RECORD_INTERVAL_MS } else { RECORD_INTERVAL_MS };
-            (node.meta.min_vote_entry, node.record_commit_at) = (entry, now.plus_ms(interval));
+            node.meta.min_vote_entry = entry;
+            node.record_commit_at = now.plus_ms(interval);
             writer.mark_changed(Table::Replica);
             node.commit_record_version = Some(writer.version(Table::Replica));
         }
@@ -83,7 +86,8 @@ impl<S: Store> RaftContext<'_, S> {
     /// Reports to the operator if the recovered log lacks entries that the Raft group is known to have had.
     pub(super) fn report_missing_entries(&mut self) {
         let node = &*self.node;
-        let (last, required) = (node.entries().map(RaftStorage::last_term_index), node.meta.min_vote_entry);
+        let last = node.entries().map(RaftStorage::last_term_index);
+        let required = node.meta.min_vote_entry;
         if let Some((_, last)) = last.filter(|last| *last < required || node.meta.has_lost_log) {
             self.out
                 .push_back(Output::Event(ServerEvent::RaftLogIncomplete { last, required: required.1.max(last + 1) }));

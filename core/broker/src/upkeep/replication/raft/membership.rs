@@ -47,7 +47,8 @@ impl<S: Store> Broker<S> {
         };
         let conflicts = |existing: &&RaftMember| existing.id == *id || existing.address == *address;
         if let Some(existing) = node.meta.members.iter().find(conflicts) {
-            let (name, at) = (member_name(existing.id), &existing.address);
+            let name = member_name(existing.id);
+            let at = &existing.address;
             return refuse(format!(
                 "the Raft group already has member {name} at {at}; choose a different id and address"
             ));
@@ -124,7 +125,8 @@ impl<S: Store> Broker<S> {
     /// Completes the pending membership request once its change is applied or this node is no longer the leader.
     pub(crate) fn finish_member_change(&mut self) {
         let Some(node) = &mut self.replication.raft else { return };
-        let (members, is_serving) = (&node.meta.members, node.is_serving());
+        let members = &node.meta.members;
+        let is_serving = node.is_serving();
         let is_done = |change: &ConfChangeSingle| {
             let is_member = members.iter().any(|member| member.id == change.node_id);
             is_member == (change.change_type != ConfChangeType::RemoveNode)

@@ -32,7 +32,8 @@ impl<S: Store> Broker<S> {
         while self.propose_entry() {
             has_proposed = true;
             self.append_ready_entries();
-            let (proposal, committed) = ((self.log.end(), self.now.mono), self.log.watermark(Watermark::Committed));
+            let proposal = (self.log.end(), self.now.mono);
+            let committed = self.log.watermark(Watermark::Committed);
             let Some(leader) = self.replication.leader_state() else { break };
             while leader.proposals.pop_front_if(|(end, _)| *end <= committed).is_some() {}
             leader.proposals.push_back(proposal);
@@ -45,7 +46,8 @@ impl<S: Store> Broker<S> {
 
     /// Proposes one entry, if one is due and the log has space for its marker.
     fn propose_entry(&mut self) -> bool {
-        let (now, len) = (self.now, self.max_payload_len().min(FULL_PAYLOAD_BYTES));
+        let now = self.now;
+        let len = self.max_payload_len().min(FULL_PAYLOAD_BYTES);
         let Some(node) = self.replication.raft.as_mut().filter(|node| node.can_propose()) else { return false };
         let has_records = node.entries().is_some_and(|entries| entries.end() < self.log.end());
         let is_awaited = has_records || !self.commit_waiters.is_empty();
@@ -57,7 +59,8 @@ impl<S: Store> Broker<S> {
         if !(is_awaited || leader.has_changes() && (leader.propose_at <= now.mono || self.stopping)) {
             return false;
         }
-        let (keys, mut is_secret) = (&mut node.meta.keys, false);
+        let keys = &mut node.meta.keys;
+        let mut is_secret = false;
         leader.fill_payload(&self.tables, now, len, || {
             if keys.is_empty() {
                 keys.push(node.unused_key);

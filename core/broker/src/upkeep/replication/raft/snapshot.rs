@@ -54,7 +54,9 @@ impl<S: Store> Broker<S> {
         }
         match &node.table_sync {
             TableSync::Saving(versions) if self.writer.are_saved(versions) => {
-                (node.table_sync, node.meta.lacks_tables, node.meta.tables_in_log) = (TableSync::Idle, false, true);
+                node.table_sync = TableSync::Idle;
+                node.meta.lacks_tables = false;
+                node.meta.tables_in_log = true;
                 node.meta.tables_outdated = false;
                 self.writer.mark_changed(Table::Replica);
             }
@@ -81,7 +83,8 @@ impl<S: Store> Broker<S> {
         let Some(leader) = node.serving.as_deref_mut().filter(|leader| leader.snapshot_index <= applied) else {
             return;
         };
-        (leader.snapshot_index, leader.propose_at) = (next_index, self.now.mono);
+        leader.snapshot_index = next_index;
+        leader.propose_at = self.now.mono;
         leader.mark_all(&self.tables);
         // A new node cannot tell that its configuration was edited after a change, so it must not get an ended override.
         let in_force = self.settings.table.settings.iter().filter(|change| change.is_in_force());

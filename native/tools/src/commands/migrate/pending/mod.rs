@@ -153,7 +153,8 @@ impl Pending {
 
     /// Returns the messages of the plan that are neither canceled, nor delivered among the planned or copied messages.
     async fn remaining(&self, source: &Inventory, plan: &Plan, lanes: &Lanes) -> Result<OrdMap<&Route, Vec<Entry>>> {
-        let (mut remaining, mut earliest) = (OrdMap::new(), OrdMap::new());
+        let mut remaining = OrdMap::new();
+        let mut earliest = OrdMap::new();
         // The times at which each waiting message has arrived in a queue.
         let mut arrivals = OrdMap::<_, Vec<i64>>::new();
         for (route, entries) in self.messages.iter().filter(|(route, _)| route.is_selected(source, plan)) {

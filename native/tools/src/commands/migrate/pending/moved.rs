@@ -34,8 +34,10 @@ impl Moved {
         pending: &Pending,
         report: &mut Report<'_>,
     ) -> Result<Self> {
-        let (mut counts, mut delayed, mut discarded, mut other) =
-            (OrdMap::<u64, u32>::new(), OrdSet::new(), Vec::new(), None);
+        let mut counts = OrdMap::<u64, u32>::new();
+        let mut delayed = OrdSet::new();
+        let mut discarded = Vec::new();
+        let mut other = None;
         for (broker, master) in &destination.masters {
             for topic in master.topics.keys() {
                 let group = topic.strip_prefix(RETRY_PREFIX).or_else(|| topic.strip_prefix(DLQ_PREFIX));

@@ -74,10 +74,8 @@ impl Pending {
                 results.push((Risk::Retries, reader.read_retries(&topic.name, topic.read_queues).await));
             }
             for queue in dead_letters.iter().filter(|queue| queue.broker.name == *name) {
-                let (topic, first) = (
-                    format!("{DLQ_PREFIX}{}", queue.group),
-                    queue.pending.first().map_or(queue.stored.end, |it| it.start),
-                );
+                let topic = format!("{DLQ_PREFIX}{}", queue.group);
+                let first = queue.pending.first().map_or(queue.stored.end, |it| it.start);
                 let scan = reader.scan(&topic, queue.id, first, |reader, record| {
                     if record.queue_offset >= queue.stored.end
                         || queue.pending.iter().any(|it| it.contains(&record.queue_offset))
@@ -111,7 +109,8 @@ impl Reader<'_> {
         first: i64,
         mut visit: impl FnMut(&mut Self, &Record<'_>),
     ) -> Result<()> {
-        let (source, queue) = (self.source, (self.master.broker.name.clone(), id));
+        let source = self.source;
+        let queue = (self.master.broker.name.clone(), id);
         let stored = source.bounds(topic, &queue).await?;
         let first = self.progress.ends.insert((topic.into(), id), stored.end).unwrap_or(first);
         source.scan(topic, &queue, first.max(stored.start)..stored.end, |record| visit(self, record)).await
@@ -221,7 +220,9 @@ impl Reader<'_> {
             self.source.cluster.request(&self.master.broker, &Request::Admin(Admin::TimerCheckPoint)).await?;
         let invalid =
             || CommandError::Failed(format!("broker {} has an invalid timer checkpoint", self.master.broker.name));
-        let (source, name, is_first) = (self.source, &self.master.broker.name, self.progress.timers.is_none());
+        let source = self.source;
+        let name = &self.master.broker.name;
+        let is_first = self.progress.timers.is_none();
         let checkpoint =
             *self.progress.timers.get_or_insert(TimerCheckpoint::decode(&response.body).ok_or_else(invalid)?);
         let queue = (name.clone(), 0);
@@ -251,7 +252,7 @@ impl Reader<'_> {
         match recall_target(record.properties) {
             None if real_topic(record).starts_with(REVIVE_PREFIX) => self.add_pop_event(record),
             None => {
-                self.add(record, PendingState::Delayed, real_topic(record), due.at, key(recall_key(record.properties)))
+                self.add(record, PendingState::Delayed, real_topic(record), due.at, key(recall_key(record.properties)));
             }
             target => _ = self.progress.canceled.insert(key(target)),
         }
@@ -268,7 +269,8 @@ impl Reader<'_> {
     }
 
     async fn read_pops(&mut self) -> Result<()> {
-        let (source, master) = (self.source, self.master);
+        let source = self.source;
+        let master = self.master;
         for topic in
             master.topics.values().filter(|topic| topic.name.starts_with(REVIVE_PREFIX) && !master.is_skylark())
         {
@@ -285,7 +287,8 @@ impl Reader<'_> {
         let mut known: OrdSet<_> = in_flight.flat_map(|(_, entries)| entries).map(|entry| entry.key).collect();
         for Pop { group, topic, queue_id, offset, visible_at, key, .. } in std::mem::take(&mut self.progress.pops) {
             if !self.progress.canceled.contains(&key) && known.insert(key) {
-                let (queue, end) = ((master.broker.name.clone(), queue_id), offset + 1);
+                let queue = (master.broker.name.clone(), queue_id);
+                let end = offset + 1;
                 let scan = source.scan(&topic, &queue, offset..end, |record| {
                     let retry = Record { reconsume_times: record.reconsume_times + 1, ..*record };
                     self.add(&retry, PendingState::InFlight, &format!("{RETRY_PREFIX}{group}"), visible_at, key);

@@ -46,7 +46,8 @@ impl TimerScan {
     pub(super) fn add(&mut self, record: &Record<'_>, out_ms: Option<i64>) {
         let end = record.queue_offset + 1;
         if end > self.read.end {
-            (self.read.end, self.read.stored_at) = (end, record.stored_at.0);
+            self.read.end = end;
+            self.read.stored_at = record.stored_at.0;
         }
         if let Some(out_ms) = out_ms {
             self.add_pending(record.queue_offset, out_ms);
@@ -65,7 +66,10 @@ impl TimerScan {
 
     fn push(&mut self, range @ (start, end, out_ms): (i64, i64, i64)) {
         match self.ranges.last_mut().filter(|last| start - last.1 <= MIN_GAP << self.coarseness) {
-            Some(last) => (last.1, last.2) = (end, last.2.max(out_ms)),
+            Some(last) => {
+                last.1 = end;
+                last.2 = last.2.max(out_ms);
+            }
             None => self.ranges.push(range),
         }
     }

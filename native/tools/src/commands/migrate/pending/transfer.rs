@@ -56,7 +56,8 @@ impl Pending {
                 .or_default()
                 .extend(entries.map(|entry| (entry, route, id)));
         }
-        let (total, run) = (queues.values().map(Vec::len).sum::<usize>(), Clock::default().now().wall.0);
+        let total = queues.values().map(Vec::len).sum::<usize>();
+        let run = Clock::default().now().wall.0;
         for ((topic, queue, broker), mut entries) in queues {
             entries.sort_by_key(|(entry, ..)| entry.offset);
             let failed = |reason: String| {
@@ -65,9 +66,12 @@ impl Pending {
                     queue.1, queue.0
                 ))
             };
-            let (mut rest, mut batch, mut count) = (&entries[..], Vec::new(), report.moved);
+            let mut rest = &entries[..];
+            let mut batch = Vec::new();
+            let mut count = report.moved;
             while let Some(((first, ..), (last, ..))) = rest.first().zip(rest.last()) {
-                let (before, end) = (rest.len(), last.offset + 1);
+                let before = rest.len();
+                let end = last.offset + 1;
                 let (page, _) = migration.source.read_page(topic, queue, first.offset..end).await?;
                 for record in parse_records(&page)? {
                     while let Some((entry, route, id)) =
@@ -84,7 +88,8 @@ impl Pending {
                             )));
                         }
                         copy.write(LogPos(0), &mut batch);
-                        (rest, count) = (&rest[1..], count + 1);
+                        rest = &rest[1..];
+                        count += 1;
                     }
                 }
                 if rest.len() == before {
@@ -102,7 +107,8 @@ impl Pending {
                     let result =
                         migration.destination.cluster.change(migration.destination.broker(&broker)?, &request).await;
                     result.map_err(|error| failed(error.to_string()))?;
-                    (batch, report.moved) = (Vec::new(), count);
+                    batch = Vec::new();
+                    report.moved = count;
                     migration
                         .source
                         .print_progress(|| format!("Moved {count} of {}.", pluralize(total, "pending message")));
@@ -134,8 +140,8 @@ impl Pending {
         for ((topic, group), consumed) in consumed {
             for (name, master) in &destination.masters {
                 let queue = (name.clone(), 0);
-                let (stored, current) =
-                    (destination.bounds(topic, &queue).await?, destination.committed(topic, group, &queue));
+                let stored = destination.bounds(topic, &queue).await?;
+                let current = destination.committed(topic, group, &queue);
                 let mut offset = current.unwrap_or(0).max(stored.start);
                 let scan = destination.scan(topic, &queue, offset..stored.end, |record| {
                     offset += i64::from(record.queue_offset == offset && consumed.contains(&identity(topic, record)));
@@ -166,7 +172,8 @@ fn place(Migration { destination, .. }: &Migration, lanes: &Lanes, route: &Route
 }
 
 fn properties(name: &str, record: &Record<'_>, route: &Route, entry: &Entry, queue_id: i32) -> String {
-    let (queue_id, out_ms) = (queue_id.to_string(), TimerDeadline::relative(entry.due).out_ms.to_string());
+    let queue_id = queue_id.to_string();
+    let out_ms = TimerDeadline::relative(entry.due).out_ms.to_string();
     // This property also keeps a delivered timer message from waiting again when a client sends it back.
     let out_ms = if matches!(route.state, PendingState::Delayed | PendingState::InFlight) {
         Some(&*out_ms)
