@@ -1,6 +1,7 @@
 //! Finds a cluster's catalog, and sends changes to its owner.
 //!
-//! A cluster of an earlier release or with Apache's NameServers has no catalog. Its commands go to each server instead.
+//! A cluster that was assembled by hand, or that has Apache's NameServers, may have no catalog.
+//! Its commands go to each server instead.
 
 use std::cell::RefCell;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Applies a change of users, ACLs or settings to every server.
 //!
 //! The owner of the catalog makes the change for all servers that follow it. Every other master, slave, Raft leader and
-//! NameServer gets the request itself, as those of Apache RocketMQ and of earlier releases must.
+//! NameServer gets the request itself, as those of Apache RocketMQ must.
 //!
 //! Invariant: a failure on one server does not keep the change from the others, and the command then fails with an
 //! error that names every server that it missed.
@@ -172,7 +172,7 @@ impl FanOut {
                 }
                 Err(CommandError::Failed(_)) => unreachable.push(address.clone()),
                 Ok(status) if view.is_foreign(&status) => is_owner_foreign |= view.owner_address() == Ok(address),
-                // The owner refuses the caller or runs an earlier release, which the plain request reveals.
+                // The owner refuses the caller, which the plain request reveals.
                 _ if view.owner_address() == Ok(address) => return Ok(()),
                 _ => {}
             }
@@ -214,7 +214,7 @@ impl FanOut {
             if has_owner {
                 cmd.note_catch_up(&name);
             } else {
-                cmd.note(format!("{name} is unavailable, and gets the change from a NameServer when it returns; if that has restarted meanwhile, or either is older than 0.2.0, repeat the command"));
+                cmd.note(format!("{name} is unavailable, and gets the change from a NameServer when it returns; if that has restarted meanwhile, repeat the command"));
             }
         }
         Ok(())

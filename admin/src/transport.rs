@@ -37,11 +37,6 @@ pub trait Transport {
     }
 
     fn sleep(&self, duration: Duration) -> LocalBoxFuture<'_, ()>;
-
-    /// Returns the reason that a broker gives for failing `/readyz`. Earlier releases report it only there.
-    fn unready_reason<'a>(&'a self, _address: &'a str) -> LocalBoxFuture<'a, Option<String>> {
-        Box::pin(async { None })
-    }
 }
 
 /// Sends every frame with [`Transport::exchange_isolated`].

@@ -73,17 +73,6 @@ pub use tls::{Connector, TlsError};
 pub use token::{TokenProvider, lite_name};
 pub use worker::{Worker, WorkerBuilder};
 
-// Re-exports, not type aliases, so that imports such as `use skylark_client::From::First` keep compiling.
-/// Deprecated alias of [`BodyErrorKind`].
-#[deprecated(note = "renamed to `BodyErrorKind`")]
-pub use skylark_client_core::BodyErrorKind as BodyTrouble;
-/// Deprecated alias of [`QueuePosition`].
-#[deprecated(note = "renamed to `QueuePosition`")]
-pub use skylark_client_core::QueuePosition as Place;
-/// Deprecated alias of [`StartFrom`].
-#[deprecated(note = "renamed to `StartFrom`")]
-pub use skylark_client_core::StartFrom as From;
-
 use driver::Handle;
 use skylark_client_core::AdminRequest;
 use skylark_core::wire::names::READER_GROUP;
@@ -272,16 +261,3 @@ fn local_ip(peer: &str) -> Option<IpAddr> {
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/clients/rust.md")]
 struct Manual;
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn deprecated_aliases_name_the_same_types() {
-        use super::From::First;
-        use super::{BodyErrorKind, BodyTrouble, Place, QueuePosition, StartFrom};
-        use std::any::TypeId;
-
-        assert_eq!(Place::At(First), QueuePosition::At(StartFrom::First));
-        assert_eq!(TypeId::of::<BodyTrouble>(), TypeId::of::<BodyErrorKind>());
-    }
-}

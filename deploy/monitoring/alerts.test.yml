@@ -200,14 +200,8 @@ tests:
 
   - interval: 1m
     input_series:
-      - series: 'skylark_master{cluster="c",node_id="a",instance="b0"}'
-        values: 1x60
-      - series: 'skylark_master{cluster="c",node_id="a",instance="b1"}'
-        values: 0x60
-      - series: 'rocketmq_consumer_lag_latency_milliseconds{cluster="c",node_id="a",instance="b0",consumer_group="g",topic="t",is_system="false"}'
+      - series: 'skylark_consumer_waiting_milliseconds{cluster="c",node_id="a",instance="b0",consumer_group="g",topic="t"}'
         values: 0x9 400000x50
-      - series: 'rocketmq_consumer_lag_latency_milliseconds{cluster="c",node_id="a",instance="b1",consumer_group="g",topic="t",is_system="false"}'
-        values: 900000x60
     alert_rule_test:
       - {alertname: SkylarkConsumerLagging, eval_time: 19m, exp_alerts: []}
       - alertname: SkylarkConsumerLagging

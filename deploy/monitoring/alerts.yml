@@ -163,14 +163,8 @@ groups:
         annotations:
           summary: "{{ $labels.node_id }} is read-only. `skylark status` has the command that allows writes."
 
-      # The second metric covers masters of earlier releases, which cannot omit unused offsets and scheduled retries.
       - alert: SkylarkConsumerLagging
-        expr: |
-          max by (cluster, consumer_group, topic) (
-            skylark_consumer_waiting_milliseconds
-            or rocketmq_consumer_lag_latency_milliseconds{is_system="false"} and on (instance) skylark_master == 1
-              unless on (instance) skylark_consumer_conflict
-          ) > 5 * 60 * 1000
+        expr: max by (cluster, consumer_group, topic) (skylark_consumer_waiting_milliseconds) > 5 * 60 * 1000
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -171,29 +171,6 @@ describe("hosts", { concurrency: 3 }, () => {
     assert.deepEqual(await limits({}, home), [1024 * MIB, "9.3 GiB"], "its next start");
   });
 
-  for (const wasmPrefix of ["", "vendor/wasm/"]) {
-    test(`a workerd configuration that lists only the modules of a8bb29c works under "${wasmPrefix}"`, async (t) => {
-      const worker = { wasmFiles: ["bridge.wasm", "broker.wasm", "client.wasm"], wasmPrefix };
-      const host = await startHost(
-        t,
-        "workerd",
-        newHome("worker.mjs"),
-        { OPTIONS: JSON.stringify(OPEN_ACCESS) },
-        worker,
-      );
-      const client = await connect(t, host);
-      await client.admin.createTopic("orders");
-      await client.producer().send({ topic: "orders", body: "first" });
-      for await (const message of client.consumer("orders", { group: "billing", from: "first" })) {
-        assert.equal(message.text(), "first");
-        break;
-      }
-      const response = await fetch(`http://${new URL(host.url).host}/topics/orders`, { method: "POST" });
-      assert.equal(response.status, 426);
-      assert.match(await response.text(), /add server\.wasm/);
-    });
-  }
-
   test("a Durable Object deletes its oldest messages to stay within storageBytes", async (t) => {
     const settings = { cleanFileForciblyEnable: true };
     const host = await start(t, "workerd", { ...OPEN_ACCESS, storageBytes: 32 * MIB, settings });

@@ -87,8 +87,8 @@ test("on a phone the header is one row, and the drawer leads to every view", asy
   await close();
 });
 
-test("Back, reload and the URLs of earlier releases lead to the right object", async () => {
-  const { page, faults, close } = await openConsole(browser, server, { topic: "demo-orders" });
+test("Back, reload and an unknown URL lead to the right object", async () => {
+  const { page, faults, close } = await openConsole(browser, server, { place: "topics", topic: "demo-orders" });
   const heading = (name) => page.getByRole("heading", { level: 1, name, exact: true }).waitFor();
   await heading("demo-orders");
   await goTo(page, { topic: "demo-orders", place: "groups", item: "demo-billing" });

@@ -176,8 +176,8 @@ test("one broker with sample traffic", async (t) => {
     await client.close();
   });
 
-  await t.test("the old Clients URL lists producers and consumers with readable versions", async () => {
-    await goTo(page, { place: "clients" });
+  await t.test("the Clients tab lists producers and consumers with readable versions", async () => {
+    await goTo(page, { place: "cluster", tab: "clients" });
     const clients = page.getByTestId("clients").locator("tbody tr");
     assert.match(await text(clients.filter({ hasText: "demo-shop" })), /^Producer .* \d\.\d+\.\d+$/);
     assert.match(await text(clients.filter({ hasText: "demo-ledger" })), /^Consumer .* \d\.\d+\.\d+$/);

@@ -128,7 +128,7 @@ test("publint finds no problem", async () => {
 
 test("attw finds types for every entry point in every resolution mode", async () => {
   // Cloudflare Workers have no CommonJS form, and a wasm file has no types.
-  const options = ["--no-definitely-typed", "--exclude-entrypoints", "cloudflare", "wasm/member.wasm"];
+  const options = ["--no-definitely-typed", "--exclude-entrypoints", "cloudflare"];
   await runNode(project.path, [join(tools, ".bin/attw"), findTarball(), ...options]);
 });
 

@@ -197,7 +197,7 @@ pub fn check_topics(cli: Cli<'_>, is_apache: bool) {
 pub fn check_groups(cli: Cli<'_>) {
     cli.create_topic("invoices", 2);
     cli.text("produce invoices 1 2 3 4 5 6 7 8");
-    cli.text("consume invoices --group audit --from earliest --count 8");
+    cli.text("consume invoices --group audit --to earliest --count 8");
     cli.text("produce invoices 9 10 11");
     cli.wait_until("group describe audit", "/lag", 3);
     let group = cli.json("group describe --group audit");

@@ -34,7 +34,7 @@ use servers::Servers;
 const STEPS_PER_SEED: usize = 10;
 /// This seed interrupts a drain, retires a lost broker, deletes a user and loses a directory.
 const CI_SEED: u64 = 26;
-const PREVIOUS_RELEASE: &str = "bf61be92";
+const PREVIOUS_RELEASE: &str = "9bc36412";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[test]

@@ -131,13 +131,7 @@ fn runtime_setting_survives_a_restore_a_conversion_to_raft_and_an_upgrade() {
     wait_for_all("fileReservedTime=721");
     wait_for_all("maxGroups=70");
 
-    // A node of an earlier release has the values only in replica.json.
     (0..3).rev().for_each(|id| group.stop(id));
-    for file in fs::read_dir(group.dir.join("n0/config")).expect("list the tables").flatten() {
-        if file.file_name().to_string_lossy().starts_with("settings.json") {
-            fs::remove_file(file.path()).expect("remove the table");
-        }
-    }
     let restored = TempDir::new();
     copy_through_archive(&group.dir.join("n0"), &restored.join("store"));
     assert_eq!(setting(&start_standalone(&restored, ""), "fileReservedTime"), "721");

@@ -2,7 +2,6 @@
 
 mod callbacks;
 mod connections;
-mod first_release;
 mod handlers;
 mod lite;
 mod outside;

@@ -53,7 +53,7 @@ enum Server {
     Broker(ServerDriver<Broker<Backend>>),
 }
 
-/// See `MemberOptions` in `member.d.ts`.
+/// See `MemberOptions` in `broker.d.ts`.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct ClusterOptions {

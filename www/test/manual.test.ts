@@ -3,7 +3,6 @@ import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { test } from "node:test";
 import { highlight } from "../manual-highlight.ts";
 import { compilePage } from "../manual-plugin.ts";
-import { MOVED } from "../src/views/manual/moved.ts";
 import {
   findMatches,
   parseQuery,
@@ -16,17 +15,6 @@ import {
 async function sectionsOf(page: string): Promise<readonly Section[]> {
   return splitSections(page, await compilePage(readFileSync(`../${page}.md`, "utf8"), `${page}.md`));
 }
-
-test("each moved page is gone, and its target exists", async () => {
-  for (const [former, target] of Object.entries(MOVED)) {
-    const [page = "", section = ""] = target.split("#");
-    assert.ok(!existsSync(`../${former}.md`), `${former} still exists`);
-    assert.ok(
-      (await sectionsOf(page)).some(({ id }) => id === section),
-      `${target} does not exist`,
-    );
-  }
-});
 
 test("the search ranks the guide to a subject first", async () => {
   const files = readdirSync("../docs", { recursive: true, encoding: "utf8" });

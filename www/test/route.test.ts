@@ -4,12 +4,9 @@ import { test } from "node:test";
 import { formatRoute, isPlayground, parseRoute } from "../src/data/route-format.ts";
 import { commandLine, quote } from "../src/data/shell.ts";
 
-test("the URLs of earlier releases lead to the views that replaced theirs", () => {
+test("a URL names a view and its parameters", () => {
   assert.deepEqual(parseRoute(""), { place: "home" });
   assert.deepEqual(parseRoute("#place=live"), { place: "overview" });
-  assert.deepEqual(parseRoute("#topic=orders"), { place: "topics", topic: "orders" });
-  assert.deepEqual(parseRoute("#place=live&topic=orders"), { place: "topics", topic: "orders" });
-  assert.deepEqual(parseRoute("#topic=orders&place=clients"), { place: "cluster", tab: "clients" });
   assert.deepEqual(parseRoute("#place=cluster&item=127.0.0.1%3A10911"), { place: "cluster", item: "127.0.0.1:10911" });
   assert.deepEqual(parseRoute("#place=commands&command=topicStatus&flags=topic%3Da"), {
     place: "commands",

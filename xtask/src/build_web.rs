@@ -76,8 +76,6 @@ pub(crate) struct Variant {
     inline: bool,
     #[serde(default)]
     embed: bool,
-    /// The name of a former module that this one includes.
-    alias: Option<String>,
     /// Maximum size of the module and its JavaScript glue, in bytes after Brotli compression.
     limit: u64,
 }
@@ -111,9 +109,6 @@ pub(crate) fn build(project: &Project, quality: Quality, modules: &[String]) -> 
     match quality {
         Quality::Development => build_development(project, &toolchain, &config, &bound)?,
         Quality::Release => build_release(project, &toolchain, &node, &config, &bound)?,
-    }
-    for (name, variant) in &config.variants {
-        variant.alias.iter().try_for_each(|alias| write_alias(alias, name, &bound))?;
     }
     let package = package_dir(project);
     make_dir(&package.join("wasm"))?;
@@ -197,15 +192,6 @@ fn hash_sources(project: &Project, toolchain: &WasmToolchain, package: &str, opt
     paths.extend(dirs.filter(|dir| dir.is_absolute()).flat_map(|dir| [dir.join("src"), dir.join("Cargo.toml")]));
     let compiler = stdout_of(&toolchain.rustc, &["-vV"]).unwrap_or_default();
     Ok(hash_files(&paths.iter().map(PathBuf::as_path).collect::<Vec<_>>())? ^ hash_text(&compiler))
-}
-
-/// Writes the files of a module that is now part of `name`. The wasm file is empty: `exports` in package.json resolves
-/// its import, and it exists only for the module lists and copy scripts that name it.
-fn write_alias(alias: &str, name: &str, dir: &Path) -> Result<()> {
-    let script = format!("export * from \"./{name}.js\";\nexport {{ default }} from \"./{name}.js\";\n");
-    fs::write(dir.join(format!("{alias}.js")), &script)?;
-    fs::write(dir.join(format!("{alias}.d.ts")), script)?;
-    Ok(fs::write(dir.join(format!("{alias}.wasm")), b"\0asm\x01\0\0\0")?)
 }
 
 pub(crate) fn pack(project: &Project, _args: &PackArgs) -> Result<()> {

@@ -45,7 +45,7 @@ const IGNORED_SOAKS: &[(&str, &str, &str)] = &[
         "the scenarios of the official gRPC clients against Apache RocketMQ 5.5.0 and its proxy",
         "grpc_clients::apache::",
     ),
-    ("upgrade", "a cluster under load: rolling upgrades from earlier releases, with rollbacks", "failover::upgrade::"),
+    ("upgrade", "a cluster under load: a rolling upgrade from 0.2.0, with rollbacks", "failover::upgrade::"),
 ];
 
 /// Name, description and arguments of each simulator soak test.

@@ -212,9 +212,6 @@ async fn ask_broker(cmd: &Invocation, address: &str) -> Result<Details, ProbeFai
     };
     let mut details = Details { runtime, settings, replication, ..Details::default() };
     details.unready_reason = details.runtime.get("unreadyReason").cloned();
-    if details.unready_reason.is_none() && details.version().is_some_and(|version| version.starts_with("Skylark")) {
-        details.unready_reason = cmd.transport.unready_reason(address).await;
-    }
     if details.runtime.contains_key("bridges") || details.runtime.contains_key("lostMessages") {
         let history = cmd.probe(address, Request::Admin(Admin::History { since: Some(Unix(i64::MAX)) })).await?;
         details.bridges = BridgeStatus::decode_history(&history.body).map_err(ProbeFailure::malformed)?;

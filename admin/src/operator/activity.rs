@@ -60,7 +60,7 @@ impl Cluster {
         all
     }
 
-    /// Describes a group from its offsets, for Apache's broker and for earlier releases.
+    /// Describes a group from its offsets, for Apache's broker.
     async fn derive_activity(&self, broker: &Broker, group: &GroupState) -> GroupActivity {
         let queues: Vec<_> =
             group.queues.iter().filter(|it| it.broker == broker.name && !group.is_broadcasting).collect();
@@ -121,7 +121,7 @@ impl Cluster {
     async fn apply_remedy(&self, broker: &Broker, request: Group<'_>) -> Result<()> {
         self.change(broker, &Request::Group(request)).await.map_err(|error| match error {
             CommandError::Refused(Code::REQUEST_CODE_NOT_SUPPORTED, _) => CommandError::Failed(format!(
-                "{} is an Apache broker or an earlier release, which cannot do this; reset the group's offsets instead",
+                "{} is an Apache broker, which cannot do this; reset the group's offsets instead",
                 broker.name
             )),
             error => error,

@@ -10,7 +10,7 @@ pub struct BrokerSetting {
     pub broker: String,
     pub key: String,
     pub value: String,
-    /// `default`, `configuration` or `runtime`. It is `unknown` for Apache's broker and earlier releases.
+    /// `default`, `configuration` or `runtime`. It is `unknown` for Apache's broker.
     pub source: String,
 }
 

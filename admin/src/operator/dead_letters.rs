@@ -26,7 +26,7 @@ use crate::CommandError;
 /// The number of dead-letter topics that are read concurrently on one broker.
 const CONCURRENT_TOPICS: usize = 8;
 
-/// The property of a log entry whose dead letters were dismissed. Earlier releases count them as resent.
+/// The property of a log entry whose dead letters were dismissed.
 const DISMISSED: &str = "DISMISSED";
 /// The maximum number of offset ranges in one log entry.
 const RANGES_PER_ENTRY: usize = 1000;

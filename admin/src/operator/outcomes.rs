@@ -153,7 +153,7 @@ impl Cluster {
         if let Some(inspection) = self.inspect(copy, Some(group)).await? {
             return Ok(inspection);
         }
-        // Apache's broker and earlier releases reveal only the offsets, and the filter of a connected group.
+        // Apache's broker reveals only the offsets, and the filter of a connected group.
         let state = self.group(group).await;
         let tags = state
             .subscriptions

@@ -154,11 +154,8 @@ impl Cluster {
             }
             let rows = self.cmd.catalog_rows(&view, Some((Kind::Broker, broker))).await?;
             let values = |kind| rows.iter().filter(move |row| row.kind == kind).filter_map(|row| row.value(broker));
-            // An earlier release returns only the broker's own row.
-            if rows.len() > 1 {
-                own_topics = values(Kind::Topic).filter_map(Text::to_topic).collect();
-                plan.knows_topics = true;
-            }
+            own_topics = values(Kind::Topic).filter_map(Text::to_topic).collect();
+            plan.knows_topics = true;
             plan.groups = values(Kind::Group).flat_map(|value| GroupConfig::decode(value.0.as_bytes())).collect();
             if !former_stores.is_empty() {
                 // The name may have had another store since.

@@ -26,7 +26,7 @@ pub struct Shortening {
     is_estimate: bool,
     /// The brokers whose messages could not be counted.
     uncounted: Vec<String>,
-    /// The brokers that run an earlier release or Apache RocketMQ, and have no recovery period.
+    /// The brokers that run Apache RocketMQ, and have no recovery period.
     unprotected: Vec<String>,
     /// The brokers on which the retention is shortened, each with the flags that restore it.
     undo: Vec<(String, String)>,

@@ -10,7 +10,7 @@ use skylark_core::auth::{AccessControl, Users};
 use skylark_core::backend::Table;
 use skylark_core::catalog::{self, Catalog, HAS_CATALOG, MAX_STATUS_WAITERS, STATUS_WAIT_MS, WATCH_MS, seal};
 use skylark_core::ids::{Call, ConnId};
-use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::ordered::OrdMap;
 use skylark_core::output::Output;
 use skylark_core::prelude::*;
 use skylark_core::time::Instant;
@@ -44,8 +44,6 @@ pub(super) struct Catalogs {
     held: OrdMap<ConnId, (Call, Option<String>, Vec<u8>)>,
     /// The latest mark of each broker name in a catalog, and the connection that sent it.
     stores: OrdMap<String, (ConnId, StoreMark)>,
-    /// The users whose rows may be stale; see [`NameServer::may_be_stale`].
-    withheld_users: OrdSet<String>,
     /// The reported lockouts that the owner has yet to adopt, by cluster and user. They outlast their brokers' connections.
     lockouts: OrdMap<(String, String), ReportItem>,
     /// The number of reports received so far.
@@ -263,9 +261,6 @@ impl NameServer {
             response.lockouts = self.pending_lockouts(cluster);
             response.lockouts.iter().for_each(|lockouts| self.apply_lockouts(cluster, lockouts));
         }
-        if is_first {
-            self.copy_withheld_users();
-        }
         if let Some(value) = request.initial_user.as_ref().filter(|_| with_users) {
             self.replace_initial_user(value);
         }
@@ -397,16 +392,11 @@ impl NameServer {
         if has_new_head || !merged.is_empty() {
             self.catalogs.announce(&request.cluster, |_| true);
         }
-        let has_own_users = self.access.users().len() > 1;
         for row in &merged {
             if catalog::is_retirement(row) {
-                self.copy_withheld_users();
                 self.catalogs.stores.remove(&row.name);
             }
             match row.kind {
-                Kind::User if has_own_users && self.may_be_stale(row) => {
-                    self.catalogs.withheld_users.insert(row.name.clone());
-                }
                 Kind::User => self.copy_user(&row.name),
                 Kind::Topic => {
                     for (broker, _) in row.hosts() {
@@ -427,30 +417,6 @@ impl NameServer {
             self.expect_topics(&request.cluster);
         }
         if merged.iter().any(|row| row.kind == Kind::User) {
-            self.save_users();
-        }
-    }
-
-    /// Returns whether a member's master runs a release without a catalog, as after a rollback.
-    fn has_outdated_member(&self) -> bool {
-        self.catalogs.copies.iter().any(|(cluster, copy)| {
-            let mut silent = self.masters(cluster).filter(|live| !self.catalogs.followers.contains_key(&live.conn));
-            silent.any(|live| copy.brokers().any(|name| name == live.identity.name))
-        })
-    }
-
-    /// Returns whether a user's row may lack changes from a rollback. The row is complete once every member has reported.
-    fn may_be_stale(&self, row: &Row) -> bool {
-        row.definition.is_some() && self.precedes_start(row) && self.has_outdated_member()
-    }
-
-    fn precedes_start(&self, row: &Row) -> bool {
-        row.written_at.max(row.restricted_at) < self.now.wall.0 - self.now.mono.ms_since(self.started_at) as i64
-    }
-
-    fn copy_withheld_users(&mut self) {
-        if !self.catalogs.withheld_users.is_empty() && !self.has_outdated_member() {
-            core::mem::take(&mut self.catalogs.withheld_users).iter().for_each(|name| self.copy_user(name));
             self.save_users();
         }
     }

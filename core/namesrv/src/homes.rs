@@ -14,11 +14,11 @@ use skylark_core::wire::types::RegisterBroker;
 use super::NameServer;
 
 impl NameServer {
-    /// Returns the home of a topic's lite topics. A broker of an earlier release does not report its lite topics, so
+    /// Returns the home of a topic's lite topics. Apache's broker does not report its lite topics, so
     /// the home is unknown while such a broker has the topic and an earlier name.
     pub(super) fn home(&self, topic: &str) -> Option<&str> {
         let (_, home) = parse_home(self.kv.get(HOMES, topic)?)?;
-        self.routes.first_legacy_broker(topic).is_none_or(|legacy| home <= legacy).then_some(home)
+        self.routes.first_unreporting_broker(topic).is_none_or(|unreporting| home <= unreporting).then_some(home)
     }
 
     pub(super) fn update_homes(&mut self, broker: &RegisterBroker) {

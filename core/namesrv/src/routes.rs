@@ -86,7 +86,7 @@ pub struct Routes {
     /// The topics that have the type FIFO or the `order` flag, by registered or absent broker.
     ordered: OrdMap<String, OrdSet<String>>,
     /// The registered or absent brokers whose master does not report its lite topics.
-    legacy: OrdSet<String>,
+    unreporting: OrdSet<String>,
     /// The brokers that have topics according to a catalog. They count as absent for as long as they are down.
     members: OrdSet<String>,
     /// The attribute [`REPLACED_BROKERS`] by broker and topic. An absent broker's values remain, so that its retirement
@@ -141,9 +141,9 @@ impl Routes {
         if new.id == 0 {
             self.absent.remove(&new.name);
             if new.is_full.is_some() {
-                self.legacy.remove(&new.name);
+                self.unreporting.remove(&new.name);
             } else {
-                self.legacy.insert(new.name.clone());
+                self.unreporting.insert(new.name.clone());
             }
         }
         let has_lowest_id = broker.addresses.keys().next() == Some(&new.id);
@@ -390,9 +390,9 @@ impl Routes {
     }
 
     /// Returns the first broker by name that has `topic` and does not report its lite topics.
-    pub(super) fn first_legacy_broker(&self, topic: &str) -> Option<&str> {
+    pub(super) fn first_unreporting_broker(&self, topic: &str) -> Option<&str> {
         let had_topic = |name: &str| self.absent.get(name).is_some_and(|topics| topics.contains_key(topic));
-        self.legacy.iter().map(String::as_str).find(|name| self.is_listed(topic, name) || had_topic(name))
+        self.unreporting.iter().map(String::as_str).find(|name| self.is_listed(topic, name) || had_topic(name))
     }
 
     /// Forgets the absent brokers that have no registered replica and are no longer listed as departed.
@@ -402,8 +402,8 @@ impl Routes {
         });
         self.replaced.retain(|name, _| self.brokers.contains_key(name) || self.absent.contains_key(name));
         self.ordered.retain(|name, _| self.brokers.contains_key(name) || self.absent.contains_key(name));
-        if self.legacy.len() > self.brokers.len() + self.absent.len() {
-            self.legacy.retain(|name| self.brokers.contains_key(name) || self.absent.contains_key(name));
+        if self.unreporting.len() > self.brokers.len() + self.absent.len() {
+            self.unreporting.retain(|name| self.brokers.contains_key(name) || self.absent.contains_key(name));
         }
     }
 

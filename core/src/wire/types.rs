@@ -73,7 +73,7 @@ crate::named_enum! {
     /// The way in which a member of a consumer group reads.
     #[derive(Default)]
     pub enum ReadMode {
-        /// Apache's remoting clients and earlier releases report no mode.
+        /// Apache's remoting clients report no mode.
         #[default]
         Unknown = "unknown",
         Pop = "pop",

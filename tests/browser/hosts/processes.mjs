@@ -51,8 +51,6 @@ export function newHome(...replacements) {
 /**
  * @typedef {object} WorkerOptions
  * @property {string[]} [flags] The compatibility flags.
- * @property {string[]} [wasmFiles] The modules in the configuration. Default: those that the bundle imports.
- * @property {string} [wasmPrefix] The start of the modules' names.
  */
 
 /**
@@ -96,7 +94,7 @@ export async function startHost(t, runtime, home, env, worker = {}) {
  * @param {Record<string, string>} env
  * @param {WorkerOptions} options
  */
-async function prepareWorker(home, env, { flags = [], wasmFiles, wasmPrefix = "" }) {
+async function prepareWorker(home, env, { flags = [] }) {
   const names = new Set();
   const wasm = {
     name: "wasm",
@@ -104,13 +102,13 @@ async function prepareWorker(home, env, { flags = [], wasmFiles, wasmPrefix = ""
       if (!source.endsWith(".wasm")) return null;
       const name = source.split("/").at(-1);
       names.add(name);
-      return { id: wasmPrefix + name, external: true };
+      return { id: name, external: true };
     },
   };
   const output = { file: join(home, "bundle.js"), codeSplitting: false };
   await build({ cwd: home, input: "worker.mjs", external: /^(node|cloudflare):/, plugins: [wasm], output });
-  const modules = (wasmFiles ?? [...names]).map(
-    (name) => `(name = "${wasmPrefix}${name}", wasm = embed "node_modules/skylark-mq/wasm/${name}")`,
+  const modules = [...names].map(
+    (name) => `(name = "${name}", wasm = embed "node_modules/skylark-mq/wasm/${name}")`,
   );
   const bindings = Object.entries(env).map(([name, text]) => `(name = "${name}", text = ${JSON.stringify(text)})`);
   const config = `

@@ -1,4 +1,4 @@
-//! Upgrades a NameServer, a Raft group and a second broker under load from earlier releases, one server at a time.
+//! Upgrades a NameServer, a Raft group and a second broker under load from the baseline release, one server at a time.
 //! Raft nodes are rolled back halfway, and again after the cluster has a catalog.
 
 mod security;
@@ -16,21 +16,19 @@ use super::{Load, QUEUES, TIMEOUT, TOPIC};
 use crate::catalog::Operator;
 use crate::cli_status::{topics_and_groups, wait_for_status};
 
-/// The commits of the releases from which a cluster upgrades one node at a time.
-const RELEASES: [&str; 4] = ["9bc36412", "bf61be92", "a8bb29c", "1e6fb9d"];
+/// The commit of the oldest release from which a cluster upgrades one node at a time.
+const BASELINE: &str = "9bc36412";
 const DELETE_TOPIC: i32 = 215;
 /// The name of the broker outside the Raft group.
 const SECOND: &str = "second";
 
 #[test]
-#[ignore = "builds earlier releases; run `cargo xtask soak upgrade`"]
+#[ignore = "builds an earlier release; run `cargo xtask soak upgrade`"]
 fn rolling_upgrade_and_rollback_lose_nothing() {
     if let Some(program) = std::env::var_os("SKYLARK_OLD_BIN") {
         return upgrade(program.as_ref(), &binary());
     }
-    for release in RELEASES {
-        upgrade(&build_release(release), &binary());
-    }
+    upgrade(&build_release(BASELINE), &binary());
 }
 
 fn upgrade(old: &Path, new: &Path) {
@@ -52,10 +50,6 @@ fn upgrade(old: &Path, new: &Path) {
     rollout.restart(1, new);
     rollout.restart(2, new);
     let create_catalog = format!("catalog create {}", rollout.group.name);
-    if !Command::new(old).args(["catalog", "--help"]).output().expect("run the earlier release").status.success() {
-        let refused = operator.try_run(&create_catalog);
-        assert!(refused.code == 1 && refused.stderr.contains("upgrade"), "{refused:?}");
-    }
     assert!(second.stop().success());
     let mut second = rollout.group.start_broker(SECOND, "");
     rollout.load.wait_for_more_on(SECOND);

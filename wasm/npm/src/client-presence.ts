@@ -23,8 +23,7 @@ export function announceClient(clientId: string): () => void {
   };
 }
 
-/** Returns false also if a lock matches `isOfOlderPage`, because pages of earlier releases announce no clients. */
-export async function isClientGone(clientId: string, isOfOlderPage?: (name: string) => boolean): Promise<boolean> {
+export async function isClientGone(clientId: string): Promise<boolean> {
   const { held = [] } = await navigator.locks.query();
-  return !held.some(({ name = "" }) => name === lockName(clientId) || isOfOlderPage?.(name));
+  return !held.some(({ name = "" }) => name === lockName(clientId));
 }

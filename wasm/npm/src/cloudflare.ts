@@ -82,12 +82,8 @@ export abstract class BrokerObject<Env = unknown> extends DurableObject<Env> {
   /** Serves a client's WebSocket, or a request of the HTTP API. Responds with status 426 to any other request. */
   async fetch(request: Request): Promise<Response> {
     if (request.headers.get("Upgrade")?.toLowerCase() !== "websocket") {
-      if (!new URL(request.url).pathname.includes(API_PATH)) return upgradeRequired("");
-      return this.#use(async (running) =>
-        running.hasHttp
-          ? running.fetch(request)
-          : upgradeRequired("; for HTTP, add server.wasm to the Worker's modules"),
-      );
+      if (!new URL(request.url).pathname.includes(API_PATH)) return upgradeRequired();
+      return this.#use(async (running) => running.fetch(request));
     }
     return this.#use(async (running) => {
       const { 0: webSocket, 1: socket } = new (globalThis as unknown as { WebSocketPair: SocketPair }).WebSocketPair();
@@ -211,8 +207,8 @@ export abstract class BrokerObject<Env = unknown> extends DurableObject<Env> {
   }
 }
 
-function upgradeRequired(remedy: string): Response {
-  return new Response(`expected a WebSocket request${remedy}\n`, { status: 426, headers: { Upgrade: "websocket" } });
+function upgradeRequired(): Response {
+  return new Response("expected a WebSocket request\n", { status: 426, headers: { Upgrade: "websocket" } });
 }
 
 /** Returns the time until the bridge's next attempt, which grows with the age of the oldest unsent message. */

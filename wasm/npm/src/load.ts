@@ -9,16 +9,14 @@ import type * as AdminGlue from "./wasm/admin.js";
 import type * as BridgeGlue from "./wasm/bridge.js";
 import type * as BrokerGlue from "./wasm/broker.js";
 import type * as ClientGlue from "./wasm/client.js";
-import type * as MemberGlue from "./wasm/member.js";
 
 export type Client = typeof ClientGlue;
 export type Broker = typeof BrokerGlue;
-export type Member = typeof MemberGlue;
 /** `given` is a compiled module, for runtimes in which programs may not fetch or compile one. */
 export type Load = (given?: WebAssembly.Module) => Promise<Client>;
 
 /** Runs a module. Its panics become errors that a person can read, for whoever listens. */
-export async function start<Glue extends Client | Broker | Member | typeof AdminGlue | typeof BridgeGlue>(glue: Glue, module: Response | BufferSource | WebAssembly.Module): Promise<Glue> {
+export async function start<Glue extends Client | Broker | typeof AdminGlue | typeof BridgeGlue>(glue: Glue, module: Response | BufferSource | WebAssembly.Module): Promise<Glue> {
   await explained(module, () => glue.default({ module_or_path: module }));
   glue.onPanic((message: string) => {
     for (const listener of [...listeners]) listener(broken(message));

@@ -6,7 +6,7 @@ import { attend } from "./crew.js";
 import { listeners, start as run } from "./load.js";
 import type { FromMember, ToMember } from "./preset.js";
 // Not loaded when it is needed: bundlers that make a worker one classic script, as Vite before 8, refuse that.
-import * as glue from "./wasm/member.js";
+import * as glue from "./wasm/broker.js";
 
 attend<ToMember, FromMember>((parent) => {
   const fail = (error: unknown): void => parent.postMessage({ failed: error instanceof Error ? error.message : String(error) });

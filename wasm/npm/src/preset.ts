@@ -17,7 +17,7 @@ import { type Layout, layOutPreset, type NodeLayout } from "./preset-layout.js";
 import { deleteDatabase, PresetLock } from "./preset-stores.js";
 import type { BrokerEvent, PresetOptions, TabBroker, TabBrokers } from "./tab.js";
 import type { Client, ConnectOptions, Port } from "./types.js";
-import type { MemberEvent, MemberOptions } from "./wasm/member.js";
+import type { MemberEvent, MemberOptions } from "./wasm/broker.js";
 
 /** A link to a member. */
 export interface Link extends Hello {

@@ -139,11 +139,9 @@ export class EmbeddedBroker implements Broker {
     }
     // Only the development server listens by itself, and it checks each request's origin.
     const isOpen = this.#platform.loopbackPort !== undefined;
-    if (this.hasHttp) {
-      this.#http = new HttpRequests(
-        this.#node.http(this.#platform.sockets.inputBytes, this.#verifier?.maxConnections ?? 0, isOpen),
-      );
-    }
+    this.#http = new HttpRequests(
+      this.#node.http(this.#platform.sockets.inputBytes, this.#verifier?.maxConnections ?? 0, isOpen),
+    );
     running.add(this);
     if (bridge === undefined) return;
     const { runBridge } = await import("./bridge.js");
@@ -179,10 +177,6 @@ export class EmbeddedBroker implements Broker {
   /** Whether remote clients need a token or an access key. */
   get isAuthenticationEnabled(): boolean {
     return this.#sockets !== undefined;
-  }
-
-  get hasHttp(): boolean {
-    return this.#platform.modules?.glueWithoutHttp === undefined;
   }
 
   get hasRemoteClients(): boolean {

@@ -6,14 +6,12 @@ import * as glue from "./wasm/server.js";
 
 /** The modules for a runtime that cannot fetch or compile them. */
 export interface CompiledModules extends Readonly<Record<"broker" | "bridge" | "client", WebAssembly.Module>> {
-  /** The bindings for `broker` if it is broker.wasm instead of server.wasm. */
-  readonly glueWithoutHttp?: Broker;
   loadAdmin(): Promise<WebAssembly.Module>;
 }
 
 /** Instantiates the broker's module, and returns its bindings. */
 export async function startServerModule(compiled: CompiledModules | undefined): Promise<Broker> {
-  return start(compiled?.glueWithoutHttp ?? glue, compiled?.broker ?? (await readServerModule()));
+  return start(glue, compiled?.broker ?? (await readServerModule()));
 }
 
 export function readServerModule(): Promise<Response | BufferSource> {

@@ -13,7 +13,7 @@ export interface SharedSettings {
   readonly bridge: string | undefined;
   readonly maxLogBytes: number;
   readonly keepUnread?: boolean;
-  /** Undefined in earlier releases, whose broker may ignore a `dedupKey`. */
+  /** Set from 0.2.0 on. A tab refuses an owner without it. */
   readonly hasDedup?: true;
 }
 
@@ -30,16 +30,11 @@ export function sharedSettingsOf(
 
 /** Returns whether this tab should run the broker in place of the owner. */
 export function shouldTakeOver(own: SharedSettings, owner: SharedSettings): boolean {
-  return Boolean(own.bridge) === Boolean(owner.bridge) ? !owner.hasDedup : Boolean(own.bridge);
+  return Boolean(own.bridge) && !owner.bridge;
 }
 
-/** Warns about options of this tab that do not apply. `owner` is undefined if the owner runs an older release. */
+/** Warns about options of this tab that do not apply. */
 export function warnIfOverridden(own: SharedSettings, owner: SharedSettings | undefined): void {
-  if (!owner?.hasDedup) {
-    warnOnce(
-      "a tab with an earlier release of skylark-mq owns the cluster, and may ignore dedupKey; close or reload that tab",
-    );
-  }
   for (const option of ["bridge", "maxLogBytes", "keepUnread"] as const) {
     const isDefault = option === "keepUnread" ? own[option] : !own[option];
     if (isDefault || own[option] === owner?.[option]) continue;

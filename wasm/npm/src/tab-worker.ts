@@ -32,7 +32,6 @@ type Word =
 /** How long a visitor waits for a word of the owner before it says so, ms. */
 const SILENCE_MS = 4_000;
 
-/** Earlier releases used 16 digits, by which `releaseLocks` recognizes their tabs. */
 const me = Array.from(crypto.getRandomValues(new Uint8Array(10)), (byte) => byte.toString(16).padStart(2, "0")).join("");
 /** Links that clients want while there is nobody to link to. */
 let waiting: Hello[] = [];
@@ -103,8 +102,7 @@ async function own(start: Start, say: (message: FromWorker) => void): Promise<vo
     house?.postMessage({ event } satisfies Word);
   };
   const releaseLocks = async (holder: string): Promise<void> => {
-    const isOfOlderTab = (name: string): boolean => name.replace(/ [0-9a-f]{16}$/, "\0") === `${store}\0`;
-    if ((await isClientGone(holder, isOfOlderTab)) && (await opening) === hub) hub?.releaseLocks(holder);
+    if ((await isClientGone(holder)) && (await opening) === hub) hub?.releaseLocks(holder);
   };
   const opening = glue.SingleNode.open(
     { cluster, autoCreateTopic, seed, store: persist === false ? undefined : store, strict: persist === "strict", canary, ...limits, settings: [{ key: "cleanFileForciblyEnable", value: settings.keepUnread ? "default" : "true" }] },
@@ -179,8 +177,8 @@ function heard(word: Word, start: Start, say: (message: FromWorker) => void): vo
   if ("who" in word) {
     if (hub !== undefined) house?.postMessage({ here: me, persist: start.persist, incarnation: canary, settings: start.settings, bridge } satisfies Word);
   } else if ("here" in word) {
-    // An owner of an older release has no `settings`, and does not hand over.
-    if (word.settings !== undefined && shouldTakeOver(start.settings, word.settings)) {
+    if (!word.settings?.hasDedup) return say({ failed: "a tab with skylark-mq 0.1.0 owns the cluster; close or reload that tab, then reload this one" });
+    if (shouldTakeOver(start.settings, word.settings)) {
       return house?.postMessage({ handOver: true, to: word.here } satisfies Word);
     }
     if (owner === word.here && canary === word.incarnation) return;

@@ -7,12 +7,10 @@ import { type BrokerEvent, startTabCluster, type TabBrokers, type TabCluster, ty
 import type * as generatedBridge from "../../../target/npm/skylark-mq/wasm/bridge.js";
 import type * as generatedBroker from "../../../target/npm/skylark-mq/wasm/broker.js";
 import type * as generatedClient from "../../../target/npm/skylark-mq/wasm/client.js";
-import type * as generatedMember from "../../../target/npm/skylark-mq/wasm/member.js";
 import type * as generatedServer from "../../../target/npm/skylark-mq/wasm/server.js";
 import type * as bridge from "../src/wasm/bridge.js";
 import type * as broker from "../src/wasm/broker.js";
 import type * as client from "../src/wasm/client.js";
-import type * as member from "../src/wasm/member.js";
 
 /** What the bindings take must accept what the package gives, and the other way round for what they answer. */
 type Fits<Made extends Needed, Needed> = Made;
@@ -22,7 +20,7 @@ export type BrokerFits = Fits<Pick<typeof generatedBroker, "onPanic">, Pick<type
 export type DriverFits = Fits<Omit<generatedClient.Driver, typeof Symbol.dispose>, client.Driver>;
 export type BridgeFits = Fits<Omit<generatedBridge.BridgeDriver, typeof Symbol.dispose>, bridge.BridgeDriver>;
 export type HubFits = Fits<Omit<generatedServer.SingleNode, typeof Symbol.dispose>, broker.SingleNode>;
-export type MemberFits = Fits<Omit<generatedMember.ClusterNode, typeof Symbol.dispose>, member.ClusterNode>;
+export type MemberFits = Fits<Omit<generatedBroker.ClusterNode, typeof Symbol.dispose>, broker.ClusterNode>;
 export type ImportFits = Fits<Omit<generatedBroker.Import, typeof Symbol.dispose>, broker.Import>;
 
 export async function uses(port: MessagePort, signal: AbortSignal): Promise<bigint> {

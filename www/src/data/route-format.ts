@@ -43,10 +43,6 @@ export function parseRoute(fragment: string): Route {
   const { place: name, token: _token, ...parameters } = Object.fromEntries(entries);
   const place = PLACES.find((place) => place === name);
   if (place !== undefined) return { ...parameters, place };
-  // Earlier releases had the views "clients" and "live". "live" was the default, and showed one topic.
-  if (name === "clients") return { place: "cluster", tab: "clients" };
-  const { topic } = parameters;
-  if (topic !== undefined) return { place: "topics", topic };
   return { ...parameters, place: name === undefined ? "home" : "overview" };
 }
 

@@ -40,14 +40,7 @@ impl DrainSurvey {
         let source = &self.source.broker.name;
         let has_part = |config: &TopicConfig| IncomingQueue::list(&config.attributes).any(|it| it.source == source);
         let started = self.targets().find(|target| target.topics.get(topic).is_some_and(has_part));
-        let target = started.map_or_else(|| self.target(topic), Ok)?;
-        if target.status.accepts_transfers {
-            return Ok(target);
-        }
-        let name = &target.broker.name;
-        Err(CommandError::Failed(format!(
-            "cannot drain {source}: {name} runs an older release, which cannot receive the history of topic {topic}; upgrade it"
-        )))
+        started.map_or_else(|| self.target(topic), Ok)
     }
 }
 

@@ -194,13 +194,9 @@ impl<S: Store> Broker<S> {
         is_sync.then(|| self.in_sync_slaves(end) >= required)
     }
 
-    /// Returns whether every replica can copy kept records.
+    /// Returns whether every replica can copy kept records, which Apache's slaves cannot.
     pub(crate) fn replicas_can_keep(&self) -> bool {
-        #[cfg(feature = "raft")]
-        if let Some(node) = &self.replication.raft {
-            return node.can_keep();
-        }
-        self.replication.slaves.iter().all(|(_, slave)| slave.copies_parts)
+        self.is_raft_node() || self.replication.slaves.iter().all(|(_, slave)| slave.copies_parts)
     }
 
     /// Returns the number of slaves that are in sync with log position `end`.

@@ -19,13 +19,9 @@ use skylark_core::wire::body::RaftMember;
 use skylark_core::wire::ha::encode_raft;
 
 /// The oldest protocol version that this release speaks. Versions 1 and 2 had no version range.
-pub const MIN_VERSION: u8 = 3;
+pub const MIN_VERSION: u8 = 6;
 /// The newest protocol version that this release speaks.
 pub const MAX_VERSION: u8 = 6;
-/// The first version whose nodes copy kept records.
-pub const KEPT_VERSION: u8 = 5;
-/// The first version whose nodes accept an append without the padding after its fillers.
-pub const UNPADDED_VERSION: u8 = 6;
 /// Maximum number of log entries or Raft group members that one `RaftEnvelope` may list.
 const MAX_ITEMS: usize = 1 << 16;
 
@@ -101,11 +97,11 @@ pub enum RaftPayload<'a> {
         received: u64,
         /// Whether the sender could serve clients if it became the leader.
         can_serve: bool,
-        /// Whether the sender's disk is too full to replicate, which excludes `can_serve`. Earlier releases never set it.
+        /// Whether the sender's disk is too full to replicate, which excludes `can_serve`.
         is_out_of_space: bool,
         /// Whether the sender is running Raft with a complete log, so that it can help to form a quorum.
         is_current: bool,
-        /// The end of the sender's committed log. Earlier releases omit it, and it is then 0.
+        /// The end of the sender's committed log.
         committed: LogPos,
     },
     /// The leader's response to a `Ping` from a node that is not a member of the Raft group.
@@ -613,7 +609,9 @@ mod tests {
     #[test]
     fn disjoint_version_ranges_are_incompatible() {
         let (_, mut content) = ping();
-        for (start, min, max) in [([1, 0], 1, 1), ([2, 0], 2, 2), ([MAX_VERSION + 1, 9], MAX_VERSION + 1, 9)] {
+        for (start, min, max) in
+            [([1, 0], 1, 1), ([2, 0], 2, 2), ([3, 5], 3, 5), ([MAX_VERSION + 1, 9], MAX_VERSION + 1, 9)]
+        {
             content[..2].copy_from_slice(&start);
             assert_eq!(RaftEnvelope::decode(&content), Err(EnvelopeError::Incompatible { min, max }));
         }

@@ -29,8 +29,12 @@ impl RuntimeSettings {
         let startup = Box::new(config.clone());
         let mut is_changed = false;
         #[cfg(feature = "raft")]
-        if let Some(meta) = &saved.replica {
+        if let Some(meta) = &mut saved.replica {
             is_changed = table.merge(&meta.settings);
+            // The copy must stay until a start finds its values in the saved table.
+            if !is_changed {
+                meta.settings.clear();
+            }
         }
         for change in table.settings.iter_mut().filter(|change| change.is_in_force()) {
             let Some(setting) = live_setting(&change.key) else { continue };
@@ -79,4 +83,27 @@ pub fn configured_text(setting: &Setting<BrokerConfig>, startup: &BrokerConfig) 
 /// Returns the setting with this key if it can change at runtime.
 pub fn live_setting(key: &str) -> Option<&'static Setting<BrokerConfig>> {
     settings::find(SETTINGS, key).filter(|setting| setting.live)
+}
+
+#[cfg(all(test, feature = "raft"))]
+mod tests {
+    use skylark_core::wire::body::RaftMeta;
+
+    use super::*;
+
+    #[test]
+    fn settings_in_the_raft_state_are_imported_and_then_cleared() {
+        let configured = configured_text(live_setting("maxGroups").unwrap(), &BrokerConfig::default());
+        let change = SettingOverride { key: "maxGroups".into(), value: "70".into(), version: 1, configured };
+        let replica = Some(RaftMeta { settings: [change].into(), ..RaftMeta::default() });
+        let mut saved = SavedTables { replica, ..SavedTables::default() };
+        for is_first in [true, false] {
+            let mut config = BrokerConfig::default();
+            let (settings, must_save) = RuntimeSettings::restore(&mut saved, &mut config);
+            assert_eq!(config.max_groups, 70);
+            assert_eq!(must_save, is_first);
+            assert_eq!(saved.replica.as_ref().unwrap().settings.len(), usize::from(is_first));
+            saved.settings = settings.table;
+        }
+    }
 }

@@ -69,11 +69,6 @@ impl<S: Store> Broker<S> {
             return None;
         }
         self.writer.mark_changed(Table::Settings);
-        #[cfg(feature = "raft")]
-        if let Some(node) = &mut self.replication.raft {
-            node.meta.settings.clone_from(&self.settings.table.settings);
-            self.writer.mark_changed(Table::Replica);
-        }
         ((setting.get)(&self.config) != value && (setting.set)(&mut self.config, value).is_ok()).then_some(setting.key)
     }
 

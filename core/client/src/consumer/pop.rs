@@ -333,8 +333,7 @@ fn locate(
 fn capacity(sub: &TopicSubscription, assigned: &ProcessQueue) -> usize {
     let by_bytes = sub.bytes_per_queue().saturating_sub(buffered_bytes(assigned)).div_ceil(assigned.largest_popped);
     if sub.is_worker() {
-        // The failure may mean that a node of an earlier release has become the leader.
-        return by_bytes.min(if assigned.has_leases && !assigned.is_failing { MAX_JOBS } else { MAX_UNACKED });
+        return by_bytes.min(if assigned.has_leases { MAX_JOBS } else { MAX_UNACKED });
     }
     // Messages that wait for their turn in a lite topic do not count toward `MAX_UNACKED`, so that one lite topic with a
     // backlog does not hold up the others.

@@ -41,12 +41,11 @@ pub struct RaftMeta {
     pub tables_in_log: bool,
     /// Whether a table file was corrupt, and the node has not yet replaced its tables with a snapshot.
     pub tables_outdated: bool,
-    /// Whether every node has announced that it copies kept records. In the response that resets a node's log, whether
-    /// that node must copy the sender's first.
+    /// Always set. Without it, release 0.2.0 assumes that its peers cannot copy kept records.
     pub keeps_records: bool,
     /// The keys that encrypt the users in the log.
     pub keys: Vec<LogKey>,
-    /// A copy of `settings.json` for earlier releases, which keep the runtime settings only here.
+    /// The runtime settings of a store from 0.1.0, until `settings.json` has them.
     pub settings: Vec<SettingOverride>,
 }
 

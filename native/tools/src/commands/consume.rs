@@ -39,7 +39,7 @@ pub struct Consume {
     #[arg(long, value_name = "N", requires = "lite", conflicts_with_all = ["from", "group"])]
     offset: Option<u64>,
     /// Receive only messages with one of these tags, such as `A || B`; `*` matches all messages.
-    #[arg(long, alias = "tag", default_value = "*")]
+    #[arg(long, default_value = "*")]
     tags: String,
     /// Start position if there is no committed offset: `latest` or `last` (new messages only), `earliest` or `first`, a
     /// duration ago (`15m`), or a timestamp (`2030-01-31T08:00:00Z` or Unix milliseconds). The default is `earliest`

@@ -10,7 +10,7 @@ use skylark::client::{Connector, Credentials, TlsClient, config};
 use skylark_tests::{Cluster, Server, TempDir, binary, reserve_address, wait_for};
 
 use super::super::{Load, TIMEOUT, TOPIC};
-use super::{RELEASES, build_release};
+use super::{BASELINE, build_release};
 use crate::catalog::Operator;
 use crate::cli_status::Outcome;
 use crate::secured::Secured;
@@ -22,7 +22,7 @@ innerClientAuthenticationCredentials={"accessKey":"inner","secretKey":"inner-sec
 const ADMIN: &str = "--access-key admin --secret-key admin-secret";
 
 fn old_program() -> PathBuf {
-    std::env::var_os("SKYLARK_OLD_BIN").map_or_else(|| build_release(RELEASES[0]), PathBuf::from)
+    std::env::var_os("SKYLARK_OLD_BIN").map_or_else(|| build_release(BASELINE), PathBuf::from)
 }
 
 /// Returns the output of the new release's `config check`.

@@ -8,7 +8,6 @@ import { language } from "../../i18n/index.ts";
 import { Notice } from "../../ui/display.tsx";
 import { createTitle } from "../../ui/page.tsx";
 import { CodeActions } from "./code.tsx";
-import { MOVED } from "./moved.ts";
 import { Contents, Neighbors, Outline, readChapters } from "./navigation.tsx";
 import { CONTENTS, loadPage } from "./pages.ts";
 import { reveal } from "./reveal.ts";
@@ -26,11 +25,7 @@ async function load(name: string): Promise<Page | null> {
 }
 
 export default function ManualView(): JSX.Element {
-  const target = createMemo((): readonly string[] => {
-    const { item = CONTENTS } = route();
-    return (Object.hasOwn(MOVED, item) && MOVED[item]?.split("#")) || [item];
-  });
-  const name = createMemo(() => target()[0] ?? CONTENTS);
+  const name = createMemo(() => route().item ?? CONTENTS);
   const [page] = createResource(name, load);
   const [chapters] = createResource(async () => {
     const contents = await load(CONTENTS);
@@ -42,7 +37,7 @@ export default function ManualView(): JSX.Element {
     if (page.latest?.name !== name()) return;
     const { article } = page.latest;
     const heading = (section = ""): Element | null => article.querySelector(`#manual-${CSS.escape(section)}`);
-    reveal(article, heading(route().section) ?? heading(target()[1]), route().q ?? "");
+    reveal(article, heading(route().section), route().q ?? "");
   });
   return (
     <div class="manual-view">

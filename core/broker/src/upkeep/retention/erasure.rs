@@ -77,8 +77,6 @@ impl<S: Store> Broker<S> {
         let can_close = segment == Some(self.segment_start(self.log.end()))
             && !(self.is_slave() || self.stopping || self.log.has_failed() || self.is_transferring_leadership())
             && self.log.has_room_for_segment();
-        #[cfg(feature = "raft")]
-        let can_close = can_close && self.peers_accept_padding();
         if can_close && self.log.close_segment(&self.config, now.wall) == Err(AppendError::Preallocating) {
             self.retention.erasure.closing = segment;
         }

@@ -21,7 +21,6 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::host::Upload;
-use super::upstream::read_error;
 use crate::server::forward::directory::DEFAULT_TOPIC;
 use crate::server::forward::{Client, Forwarder, FrontDoor};
 use crate::server::http::peer::Peer;
@@ -84,7 +83,6 @@ pub(super) async fn exchange(
         None => connect(door, peer, key.0.clone(), key.1).await?,
     };
     let is_send = request.body().is_some();
-    let is_work = !is_send && request.method() == hyper::Method::POST;
     let request = request.map(|body| body.map_or(Either::Right(Empty::new()), Either::Left));
     let mut response = sender.send_request(request).await.map_err(|_| {
         let cause = "this server lost its connection to the broker";
@@ -93,13 +91,6 @@ pub(super) async fn exchange(
     peer.state().upstream = Some(IdleUpstream { key, sender, used_at: Instant::now() });
     match response.status() {
         StatusCode::TEMPORARY_REDIRECT => return Err(ApiError::unavailable("the topic's route is changing; retry")),
-        StatusCode::BAD_REQUEST if is_work => {
-            let error = read_error(Body::Forwarded(response.into_body())).await.unwrap_or_default();
-            // An earlier release takes the rest of the path for a lite topic.
-            let message = error["message"].as_str().filter(|it| !it.starts_with("invalid lite topic name"));
-            let too_old = || ApiError::unavailable("a broker of the topic cannot serve HTTP workers; upgrade it");
-            return Err(message.map_or_else(too_old, ApiError::bad_request));
-        }
         StatusCode::UNAUTHORIZED => {
             // The front door adds Basic where it applies.
             response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
+use hyper::HeaderMap;
 use hyper::body::Incoming;
-use hyper::{HeaderMap, StatusCode};
 use serde_json::Value;
 use skylark_http::combined::{MEMBER_BYTES, SharedBody};
 use skylark_http::params::Member;
@@ -89,10 +89,6 @@ impl Merger {
         let query = members.iter().map(|member| member.parameter.as_str()).collect::<Vec<_>>().join("&");
         self.upstream.open(address, format!("/topics/?{query}")).await.map_err(|error| match error {
             OpenError::Unsent(error) => error.to_json(),
-            // The front door has parsed the same request, so the broker runs an earlier release.
-            OpenError::Refused(StatusCode::BAD_REQUEST | StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, _) => {
-                ApiError::unavailable("the topic's broker cannot serve combined streams; upgrade it").to_json()
-            }
             OpenError::Refused(_, Some(error)) => error,
             OpenError::Refused(_, None) | OpenError::NoResponse(_) => no_response(),
         })

@@ -52,11 +52,6 @@ async fn dial(path: &NetworkPath, address: &str) -> io::Result<Socket> {
     Ok(socket::dial(address, path.tls.get()).await?.0)
 }
 
-/// Returns whether brokers are reached through a front door.
-pub fn is_tunneled() -> bool {
-    !DEFAULT_PATH.front_doors.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
-}
-
 /// Enables TLS for all later requests if `tls` is `Some`.
 pub fn set_tls(tls: Option<Connector>) {
     if let Some(tls) = tls {

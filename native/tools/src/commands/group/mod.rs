@@ -48,7 +48,7 @@ enum GroupCommand {
     #[command(after_help = "Example:\n  skylark group update billing --retry-max-times 3")]
     Update(UpdateGroup),
     /// Show a group's members, subscriptions, and lag in each queue.
-    #[command(visible_alias = "lag", after_help = "Example:\n  skylark group describe billing")]
+    #[command(after_help = "Example:\n  skylark group describe billing")]
     Describe(DescribeGroup),
     /// Move a group's offsets, to replay or skip messages. Consumers can keep running. Asks for confirmation.
     #[command(
@@ -156,7 +156,7 @@ struct Reset {
     #[command(flatten)]
     group: GroupName,
     /// New position: `earliest`, `latest`, a time such as 2030-01-31T08:00:00Z, or an age such as 15m.
-    #[arg(long, visible_alias = "from", value_name = "POSITION", value_parser = time::parse_position)]
+    #[arg(long, value_name = "POSITION", value_parser = time::parse_position)]
     to: StartFrom,
     /// Reset only this topic instead of all topics that the group consumes; can be repeated.
     #[arg(long, short)]

@@ -65,8 +65,8 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
 
 impl Status {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
-        let transport = TimedTransport { tls: self.cluster.tls.connector()?, timeout: self.timeout };
-        set_tls(transport.tls.clone());
+        let transport = TimedTransport { timeout: self.timeout };
+        set_tls(self.cluster.tls.connector()?);
         let namesrvs = self.cluster.namesrv.split(';').map(String::from).collect();
         let prober = Invocation::new(transport, namesrvs, self.cluster.auth.credentials()?);
         if let Some(broker) = &self.forget {

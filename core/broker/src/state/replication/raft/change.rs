@@ -44,7 +44,7 @@ const SUBSCRIPTION_MARKER: &str = "\0subscription";
 /// learns to read it, and a later one raises [`MIN_VERSION`] and writes it.
 const fn last_kind(version: u8) -> u8 {
     match version {
-        3 | 4 => 18,
+        6 => 18,
         _ => 0,
     }
 }

@@ -72,8 +72,6 @@ pub struct Peer {
     pub committed: Option<LogPos>,
     /// The peer's latest notice about the start of the log, and the time at which it arrived.
     pub retention: Option<(RetentionNotice, Instant)>,
-    /// The newest protocol version of the peer, once it has sent a frame.
-    pub version: Option<u8>,
     /// Why the latest connection attempt failed, if it did.
     pub dial_error: Option<String>,
     /// The position from which the peer has requested CommitLog bytes, for a catch-up or a repair.
@@ -111,7 +109,6 @@ impl Peers {
                 is_current: false,
                 committed: None,
                 retention: None,
-                version: None,
                 dial_error: None,
                 requested_from: None,
                 loading: None,

@@ -459,7 +459,7 @@ impl<S: Store> RaftContext<'_, S> {
             let Some(meta) = RaftMeta::decode(log).ok().filter(|_| at.0.is_multiple_of(segment)) else {
                 return Admission::Accepted;
             };
-            if meta.keeps_records && self.mirror.start < at {
+            if self.mirror.start < at {
                 self.mirror.is_stale = true;
                 return Admission::Accepted;
             }

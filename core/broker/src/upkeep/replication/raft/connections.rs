@@ -6,7 +6,7 @@ use raft::StateRole;
 use super::context::RaftContext;
 use crate::Broker;
 use crate::state::log::{Log, Watermark};
-use crate::state::raft_frame::{RaftEnvelope, RaftPayload, UNPADDED_VERSION};
+use crate::state::raft_frame::{RaftEnvelope, RaftPayload};
 use crate::state::replication::raft::peers::{Peer, PeerMessage, Peers};
 use skylark_core::config::raft::member_name;
 use skylark_core::ids::{ConnId, LinkId, LogPos};
@@ -77,7 +77,7 @@ impl<S: Store> RaftContext<'_, S> {
                 node.peers.enqueue_control(id, node.encode_frame(ping));
             }
         }
-        node.meta.keeps_records = node.can_keep();
+        node.meta.keeps_records = true;
         self.send_retention_notice();
         self.update_exclusion(now);
         true
@@ -122,12 +122,6 @@ impl<S: Store> RaftContext<'_, S> {
 }
 
 impl<S: Store> Broker<S> {
-    /// Returns whether all Raft peers are known to accept an entry with a long padding.
-    pub(crate) fn peers_accept_padding(&self) -> bool {
-        let mut peers = self.replication.raft.iter().flat_map(|node| node.peers.0.values());
-        peers.all(|peer| peer.version >= Some(UNPADDED_VERSION))
-    }
-
     /// Called when the store has finished loading the log data at `at` and verifying its checksums. Resumes sending to
     /// the Raft peers that were waiting for this data.
     pub(crate) fn on_verified_for_peers(&mut self, at: LogPos) {
@@ -220,11 +214,7 @@ impl<S: Store, A> DataSource<'_, S, A> {
                 if end > self.log.watermark(Watermark::Written) {
                     return Ok(None);
                 }
-                if peer.version < Some(UNPADDED_VERSION) {
-                    read_range(self.log, *at, end)?
-                } else {
-                    read_unpadded(self.log, *at, end)?
-                }
+                read_unpadded(self.log, *at, end)?
             }
         };
         Ok(peer.queue.pop_front().map(|queued| match queued {

@@ -31,7 +31,6 @@ impl<S: Store> Broker<S> {
             return Admission::Accepted;
         }
         if let Some(peer) = node.peers.0.get_mut(&origin.id) {
-            peer.version = frame.get(1).copied();
             if peer.client_address != origin.address {
                 peer.client_address = origin.address.into();
             }

@@ -3,24 +3,14 @@
 use alloc::vec::Vec;
 
 use crate::Broker;
-use crate::state::raft_frame::{KEPT_VERSION, RaftPayload};
+use crate::state::raft_frame::RaftPayload;
 use crate::state::replication::part_repair::Replica;
-use crate::state::replication::raft::node::{NodeState, RaftNode};
-use crate::state::replication::raft::peers::{Peer, PeerMessage};
+use crate::state::replication::raft::node::NodeState;
+use crate::state::replication::raft::peers::PeerMessage;
 use skylark_core::machine::LinkState;
 use skylark_store::kept::transfer::Transfer;
 use skylark_store::kept::{KeptLoad, Purpose};
 use skylark_store::{CacheMiss, Store};
-
-impl RaftNode {
-    /// Returns whether all peers copy kept records. The saved result stands in for a peer that is down.
-    pub fn can_keep(&self) -> bool {
-        self.peers
-            .0
-            .values()
-            .all(|peer| peer.version.map_or(self.meta.keeps_records, |version| version >= KEPT_VERSION))
-    }
-}
 
 impl<S: Store> Broker<S> {
     /// Returns the peer whose parts this node copies.
@@ -44,8 +34,7 @@ impl<S: Store> Broker<S> {
 
     pub(crate) fn request_part_repair(&mut self) {
         let Some(node) = &mut self.replication.raft else { return };
-        let has_parts = |peer: &Peer| peer.version.is_none_or(|version| version >= KEPT_VERSION);
-        let peers = node.peers.0.iter().filter(|(_, peer)| has_parts(peer));
+        let peers = node.peers.0.iter();
         let replicas: Vec<_> =
             peers.map(|(id, peer)| Replica { id: *id, is_connected: matches!(peer.state, LinkState::Up(_)) }).collect();
         if let Some((to, request)) = self.replication.part_repair.poll(self.now.mono, &mut self.log, &replicas) {
