@@ -1,51 +1,19 @@
-//! Decodes text files saved on any platform: UTF-8 or UTF-16, with or without a byte order mark, with any line endings.
-//!
-//! The encoding is determined only by the first bytes of a file. Invalid byte sequences become U+FFFD instead of
-//! causing an error, so a configuration parser can ignore them in a comment and reject them in a value.
+//! Decodes text files, and escapes text for output.
 
 use crate::prelude::*;
 
-/// Decodes a file's contents and normalizes its line endings to `\n`.
+/// Decodes a file as UTF-8, or as UTF-16 after a byte order mark, and normalizes its line endings. Invalid bytes become
+/// U+FFFD, so a configuration parser can ignore them in a comment and reject them in a value.
 pub fn decode_text(bytes: &[u8]) -> String {
-    let (encoding, bom_len) = Encoding::detect(bytes);
-    let text = encoding.decode(&bytes[bom_len..]);
-    if text.contains('\r') { text.replace("\r\n", "\n").replace('\r', "\n") } else { text }
+    normalize_newlines(&encoding_rs::UTF_8.decode(bytes).0)
 }
 
-/// A text encoding.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Encoding {
-    #[default]
-    Utf8,
-    Utf16Le,
-    Utf16Be,
+pub fn normalize_newlines(text: &str) -> String {
+    text.replace("\r\n", "\n").replace('\r', "\n")
 }
 
-impl Encoding {
-    /// Detects the encoding from a file's first bytes, and returns it with the length of the byte order mark. UTF-16
-    /// without a byte order mark is recognized by its zero bytes.
-    pub fn detect(prefix: &[u8]) -> (Self, usize) {
-        match prefix {
-            [0xef, 0xbb, 0xbf, ..] => (Self::Utf8, 3),
-            [0xff, 0xfe, ..] => (Self::Utf16Le, 2),
-            [0xfe, 0xff, ..] => (Self::Utf16Be, 2),
-            [a, 0, b, 0, ..] if *a > 0 && *b > 0 => (Self::Utf16Le, 0),
-            [0, a, 0, b, ..] if *a > 0 && *b > 0 => (Self::Utf16Be, 0),
-            _ => (Self::Utf8, 0),
-        }
-    }
-
-    /// Decodes `bytes`, which must not include the byte order mark.
-    pub fn decode(self, bytes: &[u8]) -> String {
-        let to_code_unit = match self {
-            Self::Utf8 => return String::from_utf8_lossy(bytes).into_owned(),
-            Self::Utf16Le => u16::from_le_bytes,
-            Self::Utf16Be => u16::from_be_bytes,
-        };
-        let units = bytes.chunks_exact(2).map(|pair| to_code_unit([pair[0], pair[1]]));
-        char::decode_utf16(units).map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
-    }
-}
+/// The cause and the remedy for a text file that has a zero byte.
+pub const HAS_ZERO_BYTES: &str = "it has zero bytes, as UTF-16 does; save it as UTF-8";
 
 /// Escapes the control characters in `text`, for use within one line. All other characters stay as they are, so
 /// escaping twice is harmless.
@@ -84,8 +52,6 @@ mod tests {
             with_bom.as_bytes().to_vec(),
             utf16(u16::to_le_bytes, &with_bom),
             utf16(u16::to_be_bytes, &with_bom),
-            utf16(u16::to_le_bytes, &saved),
-            utf16(u16::to_be_bytes, &saved),
         ] {
             assert_eq!(decode_text(&bytes), expected, "{bytes:02x?}");
         }

@@ -7,8 +7,8 @@ use wasm_bindgen::prelude::*;
 
 /// Parses the contents of `file` and the variables in the object `env`. Returns `{values, warnings, errors}` as JSON.
 #[wasm_bindgen(js_name = readSettings)]
-pub fn read_settings(bytes: &[u8], file: &str, env: &JsValue) -> String {
+pub fn read_settings(text: &str, file: &str, env: &JsValue) -> String {
     let variable = |name: &str| Reflect::get(env, &name.into()).ok()?.as_string();
-    let DevelopmentSettings { values, warnings, errors } = development::read(bytes, file, &variable);
+    let DevelopmentSettings { values, warnings, errors } = development::read(text, file, &variable);
     json!({ "values": serde_json::Value::from_iter(values), "warnings": warnings, "errors": errors }).to_string()
 }

@@ -1,12 +1,12 @@
 import assert from "node:assert/strict";
-import { existsSync, readdirSync, readFileSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import { test } from "node:test";
 import { highlight } from "../manual-highlight.ts";
 import { compilePage } from "../manual-plugin.ts";
 import {
+  createSearch,
   findMatches,
   parseQuery,
-  rankSections,
   type Section,
   snippet,
   splitSections,
@@ -20,7 +20,7 @@ test("the search ranks the guide to a subject first", async () => {
   const files = readdirSync("../docs", { recursive: true, encoding: "utf8" });
   const pages = files.filter((file) => file.endsWith(".md")).map((file) => `docs/${file.slice(0, -3)}`);
   const sections = (await Promise.all(pages.map(sectionsOf))).flat();
-  const search = (query: string): readonly Section[] => rankSections(sections, parseQuery(query));
+  const search = createSearch(sections);
   for (const [query, page] of Object.entries({
     retention: "docs/operate/retention",
     "How do I back up?": "docs/operate/backup",

@@ -353,6 +353,7 @@ fn compile_typescript(project: &Project, node: &Node, package: &Path) -> Result<
             project.run(node.tool(project, "typescript", "tsc").arg("--project").arg(dir).arg("--outDir").arg(package))
         })
     })?;
+    project.run(project.command("node").arg("xtask/src/vendor.mjs").arg(package))?;
     copy_ws(project, &package.join("up/ws"))?;
     for (from, name) in [(&source, "package.json"), (&project.root, "LICENSE")] {
         copy_file(&from.join(name), &package.join(name))?;

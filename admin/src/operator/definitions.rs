@@ -4,7 +4,7 @@
 
 use serde_json::{Value, json};
 use skylark_core::auth::Users;
-use skylark_core::text_encoding::{decode_text, escape_line};
+use skylark_core::text_encoding::{HAS_ZERO_BYTES, escape_line};
 use skylark_core::wire::names::is_name_char;
 
 use super::normalize_resource;
@@ -50,9 +50,11 @@ pub(super) struct Policy {
 
 impl Definitions {
     /// Parses a file's contents, and reads the passwords from `variables`.
-    pub fn parse(bytes: &[u8], variables: Variables<'_>) -> std::result::Result<Self, CommandError> {
+    pub fn parse(text: &str, variables: Variables<'_>) -> std::result::Result<Self, CommandError> {
         let parse = || -> Parsed<Self> {
-            let text = decode_text(bytes);
+            if text.contains('\0') {
+                return Err(HAS_ZERO_BYTES.into());
+            }
             let value: Value = serde_json::from_slice(text.as_bytes())
                 .map_err(|error| format!("{error}; use JSON without comments or trailing commas"))?;
             serde_json::from_slice::<UniqueKeys>(text.as_bytes())

@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn definitions_with_a_repeated_key_are_refused() {
-        let parse = |text: &str| Definitions::parse(text.as_bytes(), &|_| None).err().map(|error| error.to_string());
+        let parse = |text: &str| Definitions::parse(text, &|_| None).err().map(|error| error.to_string());
         for (text, key) in [
             (r#"{"topics":{"audit":{"retention":"forever"},"audit":{"queues":2}}}"#, "audit"),
             (r#"{"topics":{"a":{}},"topics":{"b":{}}}"#, "topics"),

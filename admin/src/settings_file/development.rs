@@ -3,7 +3,7 @@
 use skylark_core::config::{BrokerConfig, SETTINGS};
 use skylark_core::ordered::OrdMap;
 use skylark_core::settings::{Property, find};
-use skylark_core::text_encoding::{decode_text, escape_line};
+use skylark_core::text_encoding::{escape_line, normalize_newlines};
 
 use super::{FileSchema, ParsedFile, accepts, apache_keys, env_name, invalid_value, parse};
 
@@ -17,8 +17,8 @@ pub struct DevelopmentSettings {
 }
 
 /// Parses the contents of `file`. As on the native server, `SKYLARK_*` variables override the file.
-pub fn read(bytes: &[u8], file: &str, variable: &dyn Fn(&str) -> Option<String>) -> DevelopmentSettings {
-    let ParsedFile { settings, warnings, errors } = parse::<DevelopmentSettings>(&decode_text(bytes), file);
+pub fn read(text: &str, file: &str, variable: &dyn Fn(&str) -> Option<String>) -> DevelopmentSettings {
+    let ParsedFile { settings, warnings, errors } = parse::<DevelopmentSettings>(&normalize_newlines(text), file);
     let mut result = DevelopmentSettings { values: OrdMap::new(), warnings, errors };
     for Property { line, key, value } in settings {
         result.set(&format!("{file}:{line}: {}", escape_line(&key)), &key, &value);

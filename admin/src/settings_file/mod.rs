@@ -13,7 +13,7 @@ pub mod development;
 use skylark_core::config::SETTINGS;
 use skylark_core::retention::LIMITS;
 use skylark_core::settings::{Property, Setting, find, nearest, properties};
-use skylark_core::text_encoding::escape_line;
+use skylark_core::text_encoding::{HAS_ZERO_BYTES, escape_line};
 
 /// Opening and closing quotes, including those that word processors insert.
 const QUOTES: [(char, char); 4] = [('"', '"'), ('\'', '\''), ('\u{201c}', '\u{201d}'), ('\u{2018}', '\u{2019}')];
@@ -59,6 +59,10 @@ pub fn parse<T: FileSchema>(text: &str, file: &str) -> ParsedFile {
     // The errors for its lines would print a private key.
     if text.trim_start().starts_with("-----BEGIN ") {
         parsed.errors.push(format!("{file} is a PEM file; pass a file with settings, such as broker.conf"));
+        return parsed;
+    }
+    if text.contains('\0') {
+        parsed.errors.push(format!("cannot read {file}: {HAS_ZERO_BYTES}"));
         return parsed;
     }
     let lines: Vec<&str> = text.lines().collect();

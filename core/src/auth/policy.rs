@@ -9,6 +9,8 @@
 use core::fmt;
 use core::net::IpAddr;
 
+use ipnet::IpNet;
+
 use super::Subject;
 use super::pattern::{Pattern, Resource, ResourceKind};
 use crate::prelude::*;
@@ -79,21 +81,13 @@ impl fmt::Display for Actions {
 
 /// An IP address range in CIDR notation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Cidr {
-    address: IpAddr,
-    bits: u32,
-}
+pub struct Cidr(IpNet);
 
 impl Cidr {
     /// Parses `ADDRESS/BITS`, or a single address.
     pub fn parse(text: &str) -> Result<Self, Refusal> {
-        let (address, bits) = text.split_once('/').map_or((text, None), |(address, bits)| (address, Some(bits)));
-        let cidr = address.parse().ok().and_then(|address: IpAddr| {
-            let max_bits = if address.is_ipv4() { 32 } else { 128 };
-            let bits = bits.map_or(Some(max_bits), |bits| bits.parse().ok())?;
-            (bits <= max_bits).then_some(Self { address, bits })
-        });
-        cidr.ok_or_else(|| {
+        let network = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
+        network.map(Self).map_err(|_| {
             invalid(format!(
                 "invalid source IP [{}]: expected an address or a CIDR range such as 10.0.0.0/8",
                 text.escape_debug()
@@ -102,24 +96,15 @@ impl Cidr {
     }
 
     pub fn contains(self, address: IpAddr) -> bool {
-        let common_bits = match (self.address, address) {
-            (IpAddr::V4(network), IpAddr::V4(other)) => (network.to_bits() ^ other.to_bits()).leading_zeros(),
-            (IpAddr::V6(network), IpAddr::V6(other)) => (network.to_bits() ^ other.to_bits()).leading_zeros(),
-            _ => return false,
-        };
-        common_bits >= self.bits
+        self.0.contains(&address)
     }
 }
 
 /// Omits the prefix length of a single address, unless the alternate form (`{:#}`) is requested.
 impl fmt::Display for Cidr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let is_host = self.bits == if self.address.is_ipv4() { 32 } else { 128 };
-        if is_host && !f.alternate() {
-            write!(f, "{}", self.address)
-        } else {
-            write!(f, "{}/{}", self.address, self.bits)
-        }
+        let is_host = self.0.prefix_len() == self.0.max_prefix_len();
+        if is_host && !f.alternate() { write!(f, "{}", self.0.addr()) } else { write!(f, "{}", self.0) }
     }
 }
 

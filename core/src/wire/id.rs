@@ -2,6 +2,9 @@
 
 use core::net::{IpAddr, SocketAddr};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD};
+
 use crate::ids::LogPos;
 use crate::prelude::*;
 
@@ -92,47 +95,13 @@ pub fn parse_offset_id(text: &str) -> Option<(SocketAddr, LogPos)> {
 
 /// Encodes `bytes` as padded URL-safe Base64.
 pub fn base64(bytes: &[u8]) -> String {
-    let mut out = alloc::vec![0; bytes.len().div_ceil(3) * 4];
-    encode_base64(bytes, *b"-_", &mut out);
-    out.into_iter().map(char::from).collect()
-}
-
-/// Fills `out` with padded Base64, in which `last` are the digits for 62 and 63. The `base64` crate would add its lookup
-/// tables and unrolled loops to the client module, for inputs of a few bytes.
-pub(super) fn encode_base64(bytes: &[u8], last: [u8; 2], out: &mut [u8]) {
-    const DIGITS: &[u8; 62] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
-    for (three, four) in bytes.chunks(3).zip(out.chunks_mut(4)) {
-        let bits = three.iter().fold(0, |bits, byte| bits << 8 | usize::from(*byte)) << (8 * (3 - three.len()));
-        for (at, digit) in four.iter_mut().enumerate() {
-            let value = bits >> (18 - 6 * at) & 63;
-            *digit = if at > three.len() { b'=' } else { *DIGITS.get(value).unwrap_or(&last[value & 1]) };
-        }
-    }
+    URL_SAFE.encode(bytes)
 }
 
 /// Decodes standard or URL-safe Base64, with or without padding. Returns `None` for invalid input.
 pub fn from_base64(text: &str) -> Option<Vec<u8>> {
-    let mut out = Vec::with_capacity(text.len() / 4 * 3);
-    let mut buffer = 0_u32;
-    let mut bits = 0;
-    for byte in text.trim_end_matches('=').bytes() {
-        let value = match byte {
-            b'A'..=b'Z' => byte - b'A',
-            b'a'..=b'z' => byte - b'a' + 26,
-            b'0'..=b'9' => byte - b'0' + 52,
-            b'+' | b'-' => 62,
-            b'/' | b'_' => 63,
-            _ => return None,
-        };
-        buffer = buffer << 6 | u32::from(value);
-        bits += 6;
-        if bits >= 8 {
-            bits -= 8;
-            out.push((buffer >> bits) as u8);
-        }
-    }
-    // A single digit cannot encode a byte.
-    (bits < 6).then_some(out)
+    let text = text.trim_end_matches('=');
+    URL_SAFE_NO_PAD.decode(text).or_else(|_| STANDARD_NO_PAD.decode(text)).ok()
 }
 
 /// Returns Java's `String.hashCode`, computed over UTF-16 code units with 32-bit wrapping. Tag filters compare this

@@ -8,6 +8,8 @@
 
 use core::fmt;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit, Mac};
 use sha1::Sha1;
 use subtle::ConstantTimeEq;
@@ -99,7 +101,7 @@ impl Secret {
         }
         mac.update(frame.body());
         let mut signature = [0; 28];
-        super::id::encode_base64(&mac.finalize().into_bytes(), *b"+/", &mut signature);
+        STANDARD.encode_slice(mac.finalize().into_bytes(), &mut signature).ok()?;
         Some(signature)
     }
 }

@@ -4,11 +4,8 @@ use std::error::Error;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper::body::Bytes;
-use hyper::header::{ACCEPT, ACCEPT_ENCODING, HOST, USER_AGENT};
+use hyper::header::{ACCEPT, ACCEPT_ENCODING, HOST};
 use hyper::{Request, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
 use skylark_core::settings::TlsClient;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -61,34 +58,17 @@ impl KeyEndpoint {
     }
 
     async fn exchange(&self, stream: impl AsyncRead + AsyncWrite + Unpin) -> Result<Vec<u8>, FetchFailure> {
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         let request = Request::get(self.uri.path_and_query().map_or("/", |path| path.as_str()))
             .header(HOST, self.uri.authority().map_or("", |authority| authority.as_str()))
             .header(ACCEPT, "application/json")
-            .header(ACCEPT_ENCODING, "identity")
-            .header(USER_AGENT, concat!("skylark/", env!("CARGO_PKG_VERSION")))
-            .body(Empty::<Bytes>::new())?;
-        let read = async move {
-            let response = sender.send_request(request).await?;
-            match response.status() {
-                StatusCode::OK => {
-                    Ok(Limited::new(response.into_body(), MAX_BYTES).collect().await?.to_bytes().to_vec())
-                }
-                status if status.is_redirection() => {
-                    Err(format!("status {status}; redirects are not followed, so set tokenJwks to the final URL")
-                        .into())
-                }
-                status => Err(format!("status {status}").into()),
+            .header(ACCEPT_ENCODING, "identity");
+        let (response, _) = skylark_tools::net::http::send(stream, request, MAX_BYTES).await?;
+        match response.status() {
+            StatusCode::OK => Ok(response.into_body()?.into()),
+            status if status.is_redirection() => {
+                Err(format!("status {status}; redirects are not followed, so set tokenJwks to the final URL").into())
             }
-        };
-        // The connection may end before the buffered body is read, and `read` reports any error of the connection.
-        let drive = async {
-            let _ = connection.await;
-            std::future::pending().await
-        };
-        tokio::select! {
-            result = read => result,
-            result = drive => result,
+            status => Err(format!("status {status}").into()),
         }
     }
 }

@@ -571,9 +571,6 @@ fn is_index_name(name: &str) -> bool {
 /// Formats a time as `yyyyMMddHHmmssSSS`, as Apache RocketMQ does, in the time zone `offset` minutes ahead of UTC.
 pub(super) fn file_name(at: Unix, offset: i32) -> String {
     let ms = at.0.max(0).saturating_add(i64::from(offset) * 60_000).clamp(0, 253_402_300_799_999);
-    let time = tz::UtcDateTime::from_timespec(ms / 1000, 0).expect("the year is at most 9999");
-    let h = time.hour();
-    let m = time.minute();
-    let s = time.second();
-    format!("{:04}{:02}{:02}{h:02}{m:02}{s:02}{:03}", time.year(), time.month(), time.month_day(), ms % 1000)
+    let time = jiff::civil::date(1970, 1, 1).at(0, 0, 0, 0).saturating_add(jiff::SignedDuration::from_millis(ms));
+    time.strftime("%Y%m%d%H%M%S%3f").to_string()
 }

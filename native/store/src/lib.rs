@@ -96,7 +96,7 @@ use kept::KeptFiles;
 #[cfg(unix)]
 pub use namesrv::NamesrvStore;
 #[cfg(unix)]
-pub use os::{OsFile, OsFileSystem, time_zone};
+pub use os::{OsFile, OsFileSystem};
 pub use shortage::Shortage;
 
 /// Default size of a log segment, in bytes. Java: `mappedFileSizeCommitLog`.

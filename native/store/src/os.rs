@@ -252,8 +252,7 @@ impl FileSystem for OsFileSystem {
     }
 
     fn utc_offset(&self) -> i32 {
-        let offset = time_zone().and_then(|zone| Ok(zone.find_current_local_time_type()?.ut_offset()));
-        offset.map_or(0, |seconds| seconds / 60)
+        jiff::Zoned::now().offset().seconds() / 60
     }
 
     fn max_cached_files(&self) -> usize {
@@ -307,11 +306,6 @@ fn diagnose(path: &Path) -> impl FnOnce(io::Error) -> io::Error {
         };
         io::Error::new(error.kind(), shortage)
     }
-}
-
-/// Returns the time zone from `TZ` if that is set, and the system's time zone otherwise.
-pub fn time_zone() -> Result<tz::TimeZone, tz::Error> {
-    std::env::var("TZ").map_or_else(|_| tz::TimeZone::local(), |name| tz::TimeZone::from_posix_tz(&name))
 }
 
 impl File for OsFile {

@@ -256,6 +256,10 @@ pub fn is_deleted<F: FileSystem>(files: &F, dir: &Path, table: Table) -> io::Res
 /// Decodes a file that an editor saved with a byte order mark or as UTF-16. Returns `None` if decoding changes nothing
 /// or fails.
 fn decode_edited(version: &[u8]) -> Option<String> {
+    // No one edits the simulator's files in a browser, where the decoder's tables would enlarge the download.
+    if cfg!(target_family = "wasm") {
+        return None;
+    }
     Some(text_encoding::decode_text(version))
         .filter(|text| text.as_bytes() != version && !text.contains(char::REPLACEMENT_CHARACTER))
 }

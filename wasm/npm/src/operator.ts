@@ -43,11 +43,11 @@ export function createOperator(backend: Backend): Operator {
       if (typeof definitions !== "object" || definitions === null) {
         throw new UsageError("invalid definitions: expected an object, or the bytes of a JSON file");
       }
-      const file = ArrayBuffer.isView(definitions)
-        ? definitions
-        : new TextEncoder().encode(JSON.stringify(definitions));
+      const text = ArrayBuffer.isView(definitions)
+        ? new TextDecoder().decode(definitions)
+        : JSON.stringify(definitions);
       const randomPassword = crypto.getRandomValues(new Uint32Array(8)).join("-");
-      return read("apply", { bytes: Array.from(file), env: options.env, randomPassword });
+      return read("apply", { text, env: options.env, randomPassword });
     },
 
     async describeTopic(topic, options) {

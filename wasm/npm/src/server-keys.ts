@@ -5,6 +5,7 @@
 // apart, and a failed download keeps the previous keys.
 
 import { UsageError } from "./errors.js";
+import { base64url, importJWK } from "./vendor/jose.js";
 
 /** Maximum size of a key set in bytes. */
 const MAX_BYTES = 1 << 20;
@@ -21,15 +22,9 @@ const CERTIFICATES =
   "it has X.509 certificates instead of JSON Web Keys; for Firebase, use https://www.googleapis.com/service_accounts/v1/jwk/securetoken@system.gserviceaccount.com";
 const NO_KEYS = "it has no public signing key for RS256 (2048 bits or more), ES256 or EdDSA";
 
-/** The WebCrypto parameters of each algorithm, for both importing a key and verifying a signature. */
-export const ALGORITHMS = {
-  HS256: { name: "HMAC", hash: "SHA-256" },
-  RS256: { name: "RSASSA-PKCS1-v1_5", hash: "SHA-256" },
-  ES256: { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" },
-  EdDSA: { name: "Ed25519" },
-} as const;
+export const ALGORITHMS = ["HS256", "RS256", "ES256", "EdDSA"] as const;
 
-export type Algorithm = keyof typeof ALGORITHMS;
+export type Algorithm = (typeof ALGORITHMS)[number];
 
 interface PublicKey {
   readonly id: string | undefined;
@@ -105,16 +100,6 @@ export class KeySet {
   }
 }
 
-/** Decodes base64url without padding. Throws if `text` is not valid. */
-export function fromBase64Url(text: string): Uint8Array<ArrayBuffer> {
-  return Uint8Array.from(atob(text.replaceAll("-", "+").replaceAll("_", "/")), (char) => char.charCodeAt(0));
-}
-
-function toBase64Url(bytes: Uint8Array): string {
-  const base64 = btoa(String.fromCharCode(...bytes));
-  return base64.replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
-}
-
 function parseUrl(text: string): URL {
   if (!URL.canParse(text)) throw invalid("expected an https URL or a key set; to use a file, pass its parsed JSON");
   const url = new URL(text);
@@ -163,10 +148,10 @@ async function parseKey(jwk: JsonWebKey & { kid?: unknown }): Promise<PublicKey 
   let members: JsonWebKey;
   if (kty === "RSA") {
     // Some issuers publish the modulus with a leading zero byte.
-    const padded = fromBase64Url(n);
+    const padded = base64url.decode(n);
     const modulus = padded.subarray(padded.findIndex((byte) => byte !== 0));
     if (modulus.length < 256 || modulus.length > 1024) return undefined;
-    [algorithm, members] = ["RS256", { kty, n: toBase64Url(modulus), e }];
+    [algorithm, members] = ["RS256", { kty, n: base64url.encode(modulus), e }];
   } else if (kty === "EC" && crv === "P-256") {
     [algorithm, members] = ["ES256", { kty, crv, x, y }];
   } else if (kty === "OKP" && crv === "Ed25519") {
@@ -176,7 +161,7 @@ async function parseKey(jwk: JsonWebKey & { kid?: unknown }): Promise<PublicKey 
   }
   const isForAlgorithm = alg === undefined || alg === algorithm || (algorithm === "EdDSA" && alg === "Ed25519");
   if (!isForAlgorithm || use !== "sig" || !key_ops.includes("verify")) return undefined;
-  const key = await crypto.subtle.importKey("jwk", members, ALGORITHMS[algorithm], false, ["verify"]);
+  const key = (await importJWK(members, algorithm)) as CryptoKey;
   return { id: typeof kid === "string" ? kid : undefined, algorithm, key };
 }
 

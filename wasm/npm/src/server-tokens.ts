@@ -1,4 +1,4 @@
-// Verifies the signatures of tokens (JWTs) with WebCrypto, as native/src/jwt does. Core checks their claims.
+// Verifies the signatures of tokens (JWTs), as native/src/jwt does. Core checks their claims.
 //
 // Invariants:
 // - Only the options supply keys. The `jku`, `jwk`, `x5u` and `x5c` headers of a token are ignored.
@@ -6,9 +6,10 @@
 // - A refusal never quotes the token or any part of it.
 
 import { UsageError } from "./errors.js";
-import { ALGORITHMS, type Algorithm, fromBase64Url, KeySet } from "./server-keys.js";
+import { ALGORITHMS, type Algorithm, KeySet } from "./server-keys.js";
 import type { TokenOptions, TokenPolicy } from "./server-types.js";
 import { namesOf } from "./unknown-options.js";
+import { compactVerify, decodeProtectedHeader } from "./vendor/jose.js";
 
 const MAX_TOKEN_BYTES = 16_384;
 const MIN_SECRET_BYTES = 32;
@@ -47,7 +48,9 @@ export class TokenVerifier {
         const example = "such as the output of `openssl rand -hex 32`";
         throw invalid("tokens.secret", `random text of at least ${MIN_SECRET_BYTES} bytes, ${example}`);
       }
-      verifier.#secret = await crypto.subtle.importKey("raw", bytes, ALGORITHMS.HS256, false, ["verify"]);
+      verifier.#secret = await crypto.subtle.importKey("raw", bytes, { name: "HMAC", hash: "SHA-256" }, false, [
+        "verify",
+      ]);
     }
     if (jwks !== undefined) verifier.#keys = await KeySet.open(jwks);
     if (jwks !== undefined && !options.issuer) {
@@ -85,15 +88,13 @@ export class TokenVerifier {
     if (token.length > MAX_TOKEN_BYTES) {
       return `it has ${token.length} bytes, but the limit is ${MAX_TOKEN_BYTES}; remove claims from it`;
     }
-    const parsed = parse(token.trim());
-    if (parsed === undefined) return MALFORMED;
-    const { algorithm, keyId, signed, signature, claims } = parsed;
-    const keys = await this.#findKeys(algorithm, keyId);
+    const header = parseHeader(token.trim());
+    if (header === undefined) return MALFORMED;
+    const keys = await this.#findKeys(header.algorithm, header.keyId);
     if (typeof keys === "string") return keys;
     for (const key of keys) {
-      // Some runtimes throw on a signature of the wrong length.
-      const isValid = await crypto.subtle.verify(ALGORITHMS[algorithm], key, signature, signed).catch(() => false);
-      if (isValid) return { claims };
+      const verified = await compactVerify(token.trim(), key).catch(() => undefined);
+      if (verified !== undefined) return decodeClaims(verified.payload);
     }
     return "its signature is wrong; sign it with the key in tokens.secret or tokens.jwks";
   }
@@ -111,31 +112,23 @@ export class TokenVerifier {
   }
 }
 
-interface ParsedToken {
-  readonly algorithm: Algorithm;
-  readonly keyId: string | undefined;
-  readonly signed: Uint8Array<ArrayBuffer>;
-  readonly signature: Uint8Array<ArrayBuffer>;
-  readonly claims: string;
-}
-
-function parse(token: string): ParsedToken | undefined {
-  const [, header = "", payload = "", signature = ""] = /^([\w-]+)\.([\w-]+)\.([\w-]+)$/.exec(token) ?? [];
-  const decode = (part: string): string => new TextDecoder("utf-8", { fatal: true }).decode(fromBase64Url(part));
+function parseHeader(token: string): { algorithm: Algorithm; keyId: string | undefined } | undefined {
   try {
-    const { alg: name, kid, crit } = JSON.parse(decode(header));
-    const alg: unknown = name === "Ed25519" ? "EdDSA" : name;
-    const isSupported = typeof alg === "string" && Object.hasOwn(ALGORITHMS, alg) && crit === undefined;
-    if (!isSupported || typeof (kid ?? "") !== "string") return undefined;
-    return {
-      algorithm: alg as Algorithm,
-      keyId: (kid ?? undefined) as string | undefined,
-      signed: new TextEncoder().encode(`${header}.${payload}`),
-      signature: fromBase64Url(signature),
-      claims: decode(payload),
-    };
+    const { alg, kid, crit } = decodeProtectedHeader(token);
+    const algorithm = ALGORITHMS.find((name) => name === (alg === "Ed25519" ? "EdDSA" : alg));
+    const isValid = /^[\w-]+\.[\w-]+\.[\w-]+$/.test(token) && crit === undefined && typeof (kid ?? "") === "string";
+    return isValid && algorithm !== undefined ? { algorithm, keyId: kid ?? undefined } : undefined;
   } catch {
     return undefined;
+  }
+}
+
+function decodeClaims(payload: Uint8Array): { claims: string } | string {
+  try {
+    // Replacing invalid bytes could give two subjects one name.
+    return { claims: new TextDecoder("utf-8", { fatal: true }).decode(payload) };
+  } catch {
+    return MALFORMED;
   }
 }
 

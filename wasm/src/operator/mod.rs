@@ -65,8 +65,7 @@ pub async fn operate(
 }
 
 async fn apply(args: Args<'_>, invocation: Invocation) -> Result<Value> {
-    let bytes: Vec<u8> = args.list("bytes").filter_map(|byte| byte.0.as_u64()?.try_into().ok()).collect();
-    let definitions = Definitions::parse(&bytes, &|name| args.0["env"][name].as_str().map(Into::into))?;
+    let definitions = Definitions::parse(args.text("text"), &|name| args.0["env"][name].as_str().map(Into::into))?;
     let mut cluster = Cluster::discover(invocation, &[], None).await?;
     let changes = cluster.apply(&definitions, args.text("randomPassword")).await?;
     Ok(finish(object([("changes", changes.into())]), &[], cluster.take_notes()))

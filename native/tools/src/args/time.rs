@@ -3,10 +3,11 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
 use skylark_client::StartFrom;
 use skylark_core::time::Unix;
-use skylark_file_store::time_zone;
-use tz::UtcDateTime;
 
 /// Returns the current time in Unix milliseconds.
 pub fn now_ms() -> i64 {
@@ -81,60 +82,16 @@ pub fn parse_timestamp(text: &str) -> Result<i64, String> {
 /// Formats Unix milliseconds as an RFC 3339 timestamp in UTC, rounded up to the second.
 pub fn format_timestamp(ms: i64) -> String {
     let seconds = ms.div_euclid(1000) + i64::from(ms.rem_euclid(1000) > 0);
-    // Every number of milliseconds is within the range of years.
-    UtcDateTime::from_timespec(seconds, 0).map(|time| time.to_string().replace(".000000000", "")).unwrap_or_default()
+    Timestamp::from_second(seconds).map_or_else(|_| format!("{ms} ms"), |time| time.to_string())
 }
 
 fn parse_datetime(text: &str) -> Option<i64> {
-    let number = |from: usize, len: usize| {
-        let digits = text.get(from..from + len)?;
-        digits.bytes().all(|b| b.is_ascii_digit()).then(|| digits.parse::<i64>().ok())?
+    let time = match text.rsplit_once(':').filter(|_| text.contains('#')) {
+        Some((_, ms)) if ms.len() != 3 => return None,
+        Some(_) => TimeZone::system().to_timestamp(DateTime::strptime("%Y-%m-%d#%H:%M:%S:%f", text).ok()?),
+        None => text.parse(),
     };
-    let separators = [(4, "-"), (7, "-"), (13, ":"), (16, ":")];
-    let well_formed = separators.iter().all(|(at, separator)| text.get(*at..*at + 1) == Some(separator))
-        && matches!(text.get(10..11), Some("T" | "t" | " " | "#"));
-    let year = number(0, 4)?;
-    let month = number(5, 2)?;
-    let day = number(8, 2)?;
-    let hour = number(11, 2)?;
-    let minute = number(14, 2)?;
-    let second = number(17, 2)?;
-    let mut rest = text.get(19..)?;
-    let local = text.get(10..11) == Some("#");
-    let mut ms = 0;
-    if local {
-        ms = number(20, 3).filter(|_| rest.len() == 4 && rest.starts_with(':'))?;
-        rest = "Z";
-    }
-    if let Some(fraction) = rest.strip_prefix('.') {
-        let end = fraction.find(|c: char| !c.is_ascii_digit())?;
-        let (digits, zone) = fraction.split_at(end);
-        ms = format!("{digits:0<3}").get(..3)?.parse().ok().filter(|_| end > 0)?;
-        rest = zone;
-    }
-    let at = text.len() - rest.len();
-    let zone = match rest.get(..1)? {
-        "Z" | "z" if rest.len() == 1 => 0,
-        sign @ ("+" | "-") if rest.len() == 6 && rest.get(3..4) == Some(":") => {
-            let hours = number(at + 1, 2)?;
-            let minutes = number(at + 4, 2)?;
-            let zone = hours * 60 + minutes;
-            if hours > 23 || minutes > 59 {
-                return None;
-            }
-            if sign == "-" { -zone } else { zone }
-        }
-        _ => return None,
-    };
-    let [month, day, hour, minute, second] = [month, day, hour, minute, second].map(|field| field as u8);
-    let seconds = UtcDateTime::new(year as i32, month, day, hour, minute, second, 0).ok()?.unix_time() - zone * 60;
-    let seconds = if local { seconds - utc_offset(seconds - utc_offset(seconds)) } else { seconds };
-    (well_formed && second < 60).then_some(seconds * 1000 + ms)
-}
-
-/// Returns the local time zone's offset from UTC in seconds, at the time `at` in Unix seconds.
-fn utc_offset(at: i64) -> i64 {
-    time_zone().and_then(|zone| Ok(zone.find_local_time_type(at)?.ut_offset())).map_or(0, i64::from)
+    time.ok().map(Timestamp::as_millisecond)
 }
 
 #[cfg(test)]
@@ -175,7 +132,8 @@ mod tests {
     #[test]
     fn mqadmin_format_uses_local_time_zone() {
         let ms = parse_timestamp("2026-12-20#07:23:40:001").expect("a time");
-        assert_eq!(ms, parse_timestamp("2026-12-20T07:23:40.001Z").expect("a time") - utc_offset(ms / 1000) * 1000);
+        let local = TimeZone::system().to_datetime(Timestamp::from_millisecond(ms).expect("in range"));
+        assert_eq!(local.to_string(), "2026-12-20T07:23:40.001");
         for bad in ["2026-12-20#07:23:40", "2026-12-20#07:23:40:1", "2026-12-20#07:23:40:0000", "2026-12-20#07:23:40Z"]
         {
             assert!(parse_timestamp(bad).is_err(), "{bad}");

@@ -5,6 +5,8 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use http::{Request, Response, StatusCode, header};
+use hyper::body::Bytes;
 use skylark_client::Connector;
 use skylark_client::internal::socket::Socket;
 use skylark_core::ids::ConnAddrs;
@@ -13,15 +15,15 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::address::{ClusterAddress, WebSocketUrl};
-use super::http::{self, ResponseHead};
 use super::proxy::Proxy;
 use crate::net::configure_stream;
+use crate::net::http::send;
 use crate::net::ws::{self, WebSocket};
 
 /// Timeout for all handshakes of a connection together. It ends before the state machine abandons the dial.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(skylark_bridge::CONNECT_TIMEOUT_MS - 1_000);
 /// Maximum number of bytes of a server's explanation that an error repeats.
-const MAX_EXPLANATION_BYTES: u64 = 300;
+const MAX_EXPLANATION_BYTES: usize = 1024;
 
 /// An open connection.
 pub(super) struct Dialed {
@@ -135,37 +137,45 @@ impl Dialer {
         let Dialed { mut socket, addrs, .. } = self.connect(server).await?;
         let host = server.strip_suffix(if self.connector()?.is_some() { ":443" } else { ":80" }).unwrap_or(server);
         let key = tungstenite::handshake::client::generate_key();
-        let headers = [
-            ("Host", Some(host)),
-            ("Authorization", authorization),
-            ("Connection", Some("Upgrade")),
-            ("Upgrade", Some("websocket")),
-            ("Sec-WebSocket-Version", Some("13")),
-            ("Sec-WebSocket-Key", Some(&key)),
-        ];
-        let failed = |error| format!("WebSocket handshake failed: {}", describe(error));
-        let response = http::exchange(&mut socket, &format!("GET {target}"), &headers).await.map_err(failed)?;
-        if response.status != 101 || response.header("sec-websocket-accept") != Some(&ws::accept_key(key.as_bytes())) {
-            let explanation = read_explanation(&mut socket, &response, target).await;
-            return Err(format!("{server} refused the WebSocket with status {}{explanation}", response.status));
+        let mut request = Request::get(target)
+            .header(header::HOST, host)
+            .header(header::CONNECTION, "Upgrade")
+            .header(header::UPGRADE, "websocket")
+            .header(header::SEC_WEBSOCKET_VERSION, "13")
+            .header(header::SEC_WEBSOCKET_KEY, &key);
+        if let Some(authorization) = authorization {
+            request = request.header(header::AUTHORIZATION, authorization);
         }
-        let websocket = confirm(&mut socket).await.map_err(failed)?;
+        let failed = |error| format!("WebSocket handshake failed: {}", describe(error));
+        let (response, first) = send(&mut socket, request, MAX_EXPLANATION_BYTES).await.map_err(failed)?;
+        let accept = response.headers().get(header::SEC_WEBSOCKET_ACCEPT);
+        let is_accepted = accept.is_some_and(|accept| *accept == ws::accept_key(key.as_bytes()));
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS || !is_accepted {
+            let status = response.status().as_u16();
+            return Err(format!(
+                "{server} refused the WebSocket with status {status}{}",
+                explanation(response, target)
+            ));
+        }
+        let websocket = confirm(&mut socket, first.into()).await.map_err(failed)?;
         Ok(Dialed { socket, addrs, websocket: Some(websocket) })
     }
 }
 
 /// Waits for the server's first frame. A relay accepts the WebSocket before it dials the broker, and then either confirms
 /// the connection or closes it with a reason. Other servers send nothing unasked, so a ping makes them respond.
-async fn confirm(socket: &mut Socket) -> io::Result<WebSocket> {
+/// `bytes` have arrived with the handshake.
+async fn confirm(socket: &mut Socket, mut bytes: Vec<u8>) -> io::Result<WebSocket> {
     // If the relay has closed the connection already, its reason is more useful than the error of this write.
     let _ = socket.write_all(&ws::client_ping()).await.and(socket.flush().await);
     let mut websocket = WebSocket::client();
-    let mut bytes = [0; 256];
-    let len = socket.read(&mut bytes).await?;
-    if websocket.decode(&mut bytes[..len]) > 0 {
+    if bytes.is_empty() {
+        socket.take(256).read_buf(&mut bytes).await?;
+    }
+    if websocket.decode(&mut bytes) > 0 {
         return Err(io::Error::other("the server does not speak RocketMQ's protocol; check the URL's path"));
     }
-    if len == 0 || websocket.close_code().is_some() {
+    if bytes.is_empty() || websocket.close_code().is_some() {
         let reason = websocket.close_reason();
         return Err(io::Error::other(if reason.is_empty() { "the server closed the connection" } else { &reason }));
     }
@@ -173,11 +183,10 @@ async fn confirm(socket: &mut Socket) -> io::Result<WebSocket> {
 }
 
 /// Returns `: TEXT` if the body of a refusal is plain text, as Skylark's is, and otherwise a remedy.
-async fn read_explanation(socket: &mut Socket, response: &ResponseHead, target: &str) -> String {
-    let is_text = response.header("content-type").is_some_and(|value| value.starts_with("text/plain"));
-    let len = response.header("content-length").and_then(|value| value.parse::<u64>().ok()).filter(|_| is_text);
-    let mut body = Vec::new();
-    let _ = socket.take(len.unwrap_or(0).min(MAX_EXPLANATION_BYTES)).read_to_end(&mut body).await;
+fn explanation(response: Response<io::Result<Bytes>>, target: &str) -> String {
+    let kind = response.headers().get(header::CONTENT_TYPE);
+    let is_text = kind.is_some_and(|value| value.as_bytes().starts_with(b"text/plain"));
+    let body = response.into_body().ok().filter(|_| is_text).unwrap_or_default();
     let text = String::from_utf8_lossy(&body);
     // Some servers repeat the request's URL, which may contain a token.
     if text.trim().is_empty() || target.contains("token=") && text.contains("token=") {

@@ -5,7 +5,6 @@
 mod address;
 mod dial;
 mod driver;
-mod http;
 mod proxy;
 mod status_log;
 

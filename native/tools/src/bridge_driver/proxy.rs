@@ -3,13 +3,13 @@
 //! Invariant: neither an error nor the `Display` and `Debug` output contains the proxy's credentials.
 
 use std::fmt;
-use std::net::IpAddr;
 
+use http::{Request, Uri, header};
+use hyper_util::client::proxy::matcher::Matcher;
 use tokio::net::TcpStream;
 
 use super::address::{split_credentials, with_port};
-use super::http;
-use crate::net::parse_network;
+use crate::net::http::send;
 
 #[derive(Clone, PartialEq, Eq)]
 pub struct Proxy {
@@ -60,27 +60,21 @@ impl Proxy {
     }
 
     fn is_exempt(exceptions: &str, server: &str) -> bool {
-        let server = server.to_ascii_lowercase();
-        let (host, port) = server.rsplit_once(':').unwrap_or((&server, ""));
-        let ip = host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
-        let is_match = |entry: &str| {
-            let entry = entry.strip_suffix(port).and_then(|rest| rest.strip_suffix(':')).unwrap_or(entry);
-            let domain = entry.trim_start_matches('*').trim_start_matches('.');
-            match ip {
-                _ if entry == "*" => true,
-                Some(ip) => parse_network(entry).is_ok_and(|network| network.contains(ip)),
-                None => host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.')),
-            }
-        };
-        let is_loopback = host == "localhost" || ip.is_some_and(|ip| ip.is_loopback());
-        is_loopback || exceptions.split([',', ' ']).filter(|entry| !entry.is_empty()).any(is_match)
+        let Ok(uri) = format!("http://{}", server.to_ascii_lowercase()).parse::<Uri>() else { return false };
+        // The matcher needs a proxy to return, and its `*` covers no IP address.
+        let matcher = Matcher::builder().all("proxy").no(format!("{exceptions},localhost,127.0.0.0/8,::1")).build();
+        exceptions.trim() == "*" || matcher.intercept(&uri).is_none()
     }
 
     /// Asks the proxy at the other end of `stream` for a tunnel to `server`.
     pub(super) async fn open_tunnel(&self, stream: &mut TcpStream, server: &str) -> Result<(), String> {
-        let headers = [("Host", Some(server)), ("Proxy-Authorization", self.authorization.as_deref())];
-        let response = http::exchange(stream, &format!("CONNECT {server}"), &headers).await;
-        match response.map_err(|error| format!("the proxy {self} failed: {error}"))?.status {
+        let mut request = Request::connect(server).header(header::HOST, server);
+        if let Some(authorization) = &self.authorization {
+            request = request.header(header::PROXY_AUTHORIZATION, authorization);
+        }
+        let (response, _) =
+            send(stream, request, 0).await.map_err(|error| format!("the proxy {self} failed: {error}"))?;
+        match response.status().as_u16() {
             200..300 => Ok(()),
             407 => {
                 Err(format!("the proxy {self} requires valid credentials (status 407); put them in the proxy's URL"))
@@ -127,15 +121,15 @@ mod tests {
     }
 
     #[test]
-    fn no_proxy_matches_domains_ports_and_networks() {
-        let exceptions = "Example.org, .internal,*.lan,mq:9876,10.0.0.0/8,[fd00::1]";
+    fn no_proxy_matches_domains_and_networks() {
+        let exceptions = "Example.org, .internal,lan,mq,10.0.0.0/8,fd00::1";
         let proxy = from_env(true, &[("HTTPS_PROXY", "p:1"), ("NO_PROXY", exceptions)]).expect("valid").expect("set");
         for server in
             ["example.org:1", "A.example.org:1", "a.internal:1", "a.lan:1", "mq:9876", "10.1.2.3:1", "[fd00::1]:9"]
         {
             assert!(!proxy.applies_to(server), "{server}");
         }
-        for server in ["badexample.org:1", "mq:10911", "11.0.0.1:1", "[fd00::2]:1"] {
+        for server in ["badexample.org:1", "11.0.0.1:1", "[fd00::2]:1"] {
             assert!(proxy.applies_to(server), "{server}");
         }
         assert!(!proxy.applies_to("localhost:1") && !proxy.applies_to("127.0.0.2:1"));

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::json;
 use skylark_admin::operator::Definitions;
+use skylark_core::text_encoding::decode_text;
 
 use super::scope::{Scope, print_sentence};
 use crate::random::random_hex;
@@ -27,7 +28,7 @@ impl Apply {
         let bytes = std::fs::read(&self.file).map_err(|error| {
             CommandError::Usage(format!("cannot read {}: {error}; check the path", self.file.display()))
         })?;
-        let definitions = Definitions::parse(&bytes, &|name| std::env::var(name).ok())
+        let definitions = Definitions::parse(&decode_text(&bytes), &|name| std::env::var(name).ok())
             .map_err(|error| CommandError::Usage(error.to_string()))?;
         let mut cluster = self.scope.discover(&[], None).await?;
         let changes = cluster.apply(&definitions, &random_hex()?).await?;

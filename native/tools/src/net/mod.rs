@@ -1,6 +1,7 @@
 //! The network code that the tools share with the servers.
 
 pub mod exchange;
+pub mod http;
 pub mod ws;
 
 use std::time::Duration;

@@ -1,84 +1,77 @@
 //! Splits the input of `skylark produce` into lines, handling byte order marks. A line ends with LF, CRLF or CR.
 
+use std::collections::VecDeque;
 use std::io;
 
-use skylark_core::text_encoding::Encoding;
+use encoding_rs::{Decoder, Encoding, UTF_8};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _};
 
 /// Reads lines from a stream. A leading byte order mark is removed, and if it indicates UTF-16, lines are converted to
 /// UTF-8. All other bytes are passed through unchanged.
 pub struct Lines<R> {
     input: R,
+    /// The first bytes of the stream, while they may be the start of a byte order mark.
+    prefix: Option<Vec<u8>>,
+    /// Set for UTF-16.
+    decoder: Option<Decoder>,
+    complete: VecDeque<Vec<u8>>,
     /// The incomplete line that has been read so far.
     partial: Vec<u8>,
-    /// The stream's encoding, once the first line has been read.
-    encoding: Option<Encoding>,
     /// Whether the previous line ended with CR, so that an LF directly after it belongs to the same line ending.
     follows_cr: bool,
 }
 
 impl<R: AsyncBufRead + Unpin> Lines<R> {
     pub fn new(input: R) -> Self {
-        Self { input, partial: Vec::new(), encoding: None, follows_cr: false }
+        let prefix = Some(Vec::new());
+        Self { input, prefix, decoder: None, complete: VecDeque::new(), partial: Vec::new(), follows_cr: false }
     }
 
     /// Returns the next line without its line ending. This method is cancel safe.
     pub async fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
-        loop {
-            // A UTF-16LE line ends with CR or LF followed by a zero byte. If only the first byte of a code unit has been
-            // read, consume just one more byte, because that byte may end the line.
-            let mid_code_unit = self.encoding == Some(Encoding::Utf16Le) && !self.partial.len().is_multiple_of(2);
-            let available = self.input.fill_buf().await?;
-            if available.is_empty() {
-                self.detect_encoding();
-                return Ok(if self.partial.is_empty() { None } else { Some(self.take_line()) });
-            }
-            let end =
-                available.iter().position(|byte| matches!(byte, b'\n' | b'\r')).map_or(available.len(), |at| at + 1);
-            let len = if mid_code_unit { 1 } else { end };
-            self.partial.extend_from_slice(&available[..len]);
-            self.input.consume(len);
-            if matches!(self.partial.last(), Some(b'\n' | b'\r')) {
-                self.detect_encoding();
-            }
-            let even = self.partial.len().is_multiple_of(2);
-            let (text_len, last) = match (self.encoding, &self.partial[..]) {
-                (Some(Encoding::Utf8), [text @ .., last]) => (text.len(), *last),
-                (Some(Encoding::Utf16Le), [text @ .., last, 0]) | (Some(Encoding::Utf16Be), [text @ .., 0, last])
-                    if even =>
-                {
-                    (text.len(), *last)
-                }
-                _ => continue,
-            };
-            if matches!(last, b'\n' | b'\r') {
-                self.partial.truncate(text_len);
-                let completes_crlf = self.follows_cr && last == b'\n' && text_len == 0;
-                self.follows_cr = last == b'\r';
-                if !completes_crlf {
-                    return Ok(Some(self.take_line()));
-                }
+        while self.complete.is_empty() {
+            let chunk = self.input.fill_buf().await?.to_vec();
+            self.input.consume(chunk.len());
+            let is_last = chunk.is_empty();
+            let bytes = self.decode(chunk, is_last);
+            self.split(&bytes);
+            if is_last {
+                self.complete.extend(Some(std::mem::take(&mut self.partial)).filter(|line| !line.is_empty()));
+                break;
             }
         }
+        Ok(self.complete.pop_front())
     }
 
-    /// Detects the encoding from the first line and removes its byte order mark.
-    fn detect_encoding(&mut self) {
-        if self.encoding.is_none() {
-            // Detect UTF-16 only by its byte order mark. Input without one is treated as raw bytes, which may include
-            // zeros.
-            let (encoding, bom_len) =
-                Some(Encoding::detect(&self.partial)).filter(|(_, bom_len)| *bom_len > 0).unwrap_or_default();
-            self.partial.drain(..bom_len);
-            self.encoding = Some(encoding);
+    fn decode(&mut self, mut bytes: Vec<u8>, is_last: bool) -> Vec<u8> {
+        if let Some(prefix) = self.prefix.take() {
+            bytes = [prefix, bytes].concat();
+            // Every byte order mark has at most three bytes, and none is ASCII.
+            if !is_last && bytes.len() < 3 && !bytes.iter().any(u8::is_ascii) {
+                self.prefix = Some(bytes);
+                return Vec::new();
+            }
+            let (encoding, bom_len) = Encoding::for_bom(&bytes).unwrap_or((UTF_8, 0));
+            bytes.drain(..bom_len);
+            self.decoder = (encoding != UTF_8).then(|| encoding.new_decoder_without_bom_handling());
         }
+        let Some(decoder) = &mut self.decoder else { return bytes };
+        let mut text = String::with_capacity(decoder.max_utf8_buffer_length(bytes.len()).unwrap_or_default());
+        _ = decoder.decode_to_string(&bytes, &mut text, is_last);
+        self.decoder.take_if(|_| is_last);
+        text.into_bytes()
     }
 
-    fn take_line(&mut self) -> Vec<u8> {
-        let bytes = std::mem::take(&mut self.partial);
-        match self.encoding {
-            None | Some(Encoding::Utf8) => bytes,
-            Some(encoding) => encoding.decode(&bytes).into_bytes(),
+    fn split(&mut self, bytes: &[u8]) {
+        for piece in bytes.split_inclusive(|byte| matches!(byte, b'\n' | b'\r')) {
+            match piece {
+                b"\n" if self.follows_cr => {}
+                [text @ .., b'\n' | b'\r'] => {
+                    self.complete.push_back([&std::mem::take(&mut self.partial), text].concat())
+                }
+                text => self.partial.extend_from_slice(text),
+            }
+            self.follows_cr = piece.ends_with(b"\r");
         }
     }
 }

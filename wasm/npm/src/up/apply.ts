@@ -3,7 +3,7 @@
 import process from "node:process";
 import { parseArgs } from "node:util";
 import { UsageError } from "../errors.js";
-import { readBytes } from "./options.js";
+import { readText } from "./options.js";
 import { openOperator, REMOTE_FLAGS, REMOTE_HELP } from "./remote.js";
 
 const HELP = `Create or update the topics, consumer groups and users that a JSON file defines
@@ -22,7 +22,7 @@ export async function apply(args: string[]): Promise<string> {
   if (values.help) return HELP;
   const [path, extra] = positionals;
   if (path === undefined || extra !== undefined) throw new UsageError("expected one file, such as skylark.json");
-  const file = readBytes("the definitions in", path);
+  const file = Buffer.from(readText("the definitions in", path));
   const operator = await openOperator(values.namesrv);
   const { changes, warnings = [] } = await operator.apply(file, { env: process.env });
   for (const warning of warnings) console.error(warning);

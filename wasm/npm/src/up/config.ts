@@ -4,7 +4,7 @@ import process from "node:process";
 import { loadAdmin } from "../admin-module.js";
 import { UsageError } from "../errors.js";
 import type { TokenOptions } from "../server-types.js";
-import { readBytes, readJson } from "./options.js";
+import { readJson, readText } from "./options.js";
 
 type Settings = Readonly<Record<string, string>>;
 
@@ -16,7 +16,7 @@ export interface Config {
 
 /** Reads the file for --config, and prints a warning for each setting that has no effect. */
 export async function readConfig(path: string): Promise<Config> {
-  const parsed = (await loadAdmin(undefined)).readSettings(readBytes("--config", path), path, process.env);
+  const parsed = (await loadAdmin(undefined)).readSettings(readText("--config", path), path, process.env);
   const { values, warnings, errors }: { values: Settings; warnings: string[]; errors: string[] } = JSON.parse(parsed);
   if (errors.length > 0) throw new UsageError(errors.join("\nerror: "));
   for (const warning of warnings) console.error(`warning: ${warning}`);

@@ -5,6 +5,7 @@ import { resolve } from "node:path";
 import { parseArgs } from "node:util";
 import { UsageError } from "../errors.js";
 import type { TokenOptions } from "../server-types.js";
+import { decodeText } from "../vendor/encoding.js";
 
 export const LIMITATIONS = `This server is for development. Unlike the native server (\`skylark up\`), it has no gRPC,
 TLS, /metrics, replication, bridge, Lab or lessons.`;
@@ -99,18 +100,18 @@ function parseOrigin(text: string): URL {
 /** Reads the file that the flag or setting `name` refers to. The broker validates its fields. */
 export function readJson<T>(name: string, path: string): T {
   // TextDecoder removes the byte order mark that some Windows editors write.
-  const text = new TextDecoder().decode(readBytes(name, path));
+  const text = readText(name, path);
   try {
     return JSON.parse(text);
   } catch {
     // A SyntaxError quotes the file, which may hold a secret.
-    throw new UsageError(`cannot read ${name} ${path}: it is not JSON in UTF-8`);
+    throw new UsageError(`cannot read ${name} ${path}: it is not JSON`);
   }
 }
 
-export function readBytes(name: string, path: string): Uint8Array {
+export function readText(name: string, path: string): string {
   try {
-    return readFileSync(path);
+    return decodeText(readFileSync(path));
   } catch (error) {
     throw new UsageError(`cannot read ${name} ${path}: ${(error as Error).message}`);
   }

@@ -12,7 +12,7 @@ export function operate(
 ): Promise<string>;
 
 /** Parses a settings file and the `SKYLARK_*` variables in `env`. Returns `{values, warnings, errors}` as JSON. */
-export function readSettings(bytes: Uint8Array, file: string, env: object): string;
+export function readSettings(text: string, file: string, env: object): string;
 
 /** All commands as JSON. */
 export function commands(): string;

@@ -3,7 +3,7 @@
 import { createEffect, createMemo, createSignal, For, type JSX } from "solid-js";
 import type { Route } from "../../data/route.ts";
 import { loadSections } from "./pages.ts";
-import { findMatches, parseQuery, rankSections, type Section, snippet } from "./search.ts";
+import { createSearch, findMatches, parseQuery, type Section, snippet } from "./search.ts";
 import "./results.css";
 
 export interface ManualResult {
@@ -31,8 +31,9 @@ export function createManualSearch(query: () => string, limit: number): ManualSe
       setState(pages.every(({ status }) => status === "fulfilled") ? "ready" : "incomplete");
     });
   });
+  const search = createMemo(() => createSearch(sections()));
   const results = createMemo(() =>
-    rankSections(sections(), terms())
+    search()(query())
       .slice(0, limit)
       .map(
         ({ page, pageTitle, id, title, text }): ManualResult => ({

@@ -1,4 +1,6 @@
-// Ranks the manual's sections for a query, with BM25 and extra weight for headings.
+// Searches the manual's sections, and finds the matching words in a text.
+
+import MiniSearch from "minisearch";
 
 /** A heading and the text up to the next one. */
 export interface Section {
@@ -14,6 +16,7 @@ export type Span = readonly [start: number, end: number];
 
 const HEADING = /<h([1-4]) id="manual-([^"]*)">(.*?)<\/h\1>/gs;
 const ENTITIES: Readonly<Record<string, string>> = { amp: "&", lt: "<", gt: ">", quot: '"', "#39": "'" };
+const WORD = /[\p{L}\p{N}_]{2,}/gu;
 const STOP_WORDS = new Set("a an and are can do does for how i in is my of on the to what when why with".split(" "));
 /** Guides rank before the reference, and the reference before pages for contributors. */
 const PAGE_WEIGHTS: readonly (readonly [RegExp, number])[] = [
@@ -22,7 +25,6 @@ const PAGE_WEIGHTS: readonly (readonly [RegExp, number])[] = [
   [/^docs\/reference\//, 0.6],
 ];
 const OTHER_PAGES_WEIGHT = 0.5;
-const TYPICAL_LENGTH = 800;
 const MAX_TERMS = 8;
 const MAX_PER_PAGE = 3;
 const SNIPPET_LEAD = 40;
@@ -51,14 +53,20 @@ export function splitSections(page: string, html: string): readonly Section[] {
   }));
 }
 
-/** Returns a pattern for each word of a query. "retries" also finds "retry", but "up" does not find "upgrade". */
-export function parseQuery(query: string): readonly RegExp[] {
-  const words = [...new Set(query.toLowerCase().match(/[\p{L}\p{N}_]{2,}/gu))];
+/** Returns the significant words of a query without their endings, so that "retries" also finds "retry". */
+function stems(query: string): string[] {
+  const words = [...new Set(query.toLowerCase().match(WORD))];
   const significant = words.filter((word) => !STOP_WORDS.has(word));
-  return (significant.length > 0 ? significant : words)
-    .slice(0, MAX_TERMS)
-    .map((word) => (word.length === 2 ? `${word}(?![a-z])` : word.replace(/(?<=.{4})(ies|ing|ed|es|e|s|y)$/, "")))
-    .map((source) => new RegExp(source, "gi"));
+  return (significant.length > 0 ? significant : words).slice(0, MAX_TERMS).map(stem);
+}
+
+function stem(word: string): string {
+  return word.replace(/(?<=.{4})(ies|ing|ed|es|e|s|y)$/, "");
+}
+
+/** Returns a pattern for each word of a query. "up" does not find "upgrade". */
+export function parseQuery(query: string): readonly RegExp[] {
+  return stems(query).map((word) => new RegExp(word.length === 2 ? `${word}(?![a-z])` : word, "gi"));
 }
 
 /** Returns the words of `text` that begin with a term, in order. Each part of a camelCase name counts as a word. */
@@ -74,39 +82,34 @@ export function findMatches(text: string, terms: readonly RegExp[]): readonly Sp
   return spans.sort(([a], [b]) => a - b).filter(([start], index) => start >= (spans[index - 1]?.[1] ?? 0));
 }
 
-/** Returns the sections that contain all terms, best first. */
-export function rankSections(sections: readonly Section[], terms: readonly RegExp[]): readonly Section[] {
-  if (terms.length === 0) return [];
-  const byTerm = terms.map((term) => sections.map((section) => termScore(section, term)));
-  const rarities = byTerm.map((scores) => Math.log(1 + sections.length / scores.filter(Boolean).length));
-  const meanRarity = rarities.reduce((a, b) => a + b) / terms.length;
-  const phrase = new RegExp(terms.map(({ source }) => source).join("\\w*\\W(?:\\w{1,3} )?"), "i");
-  const scored = sections.flatMap((section, index) => {
-    if (byTerm.some((scores) => scores[index] === 0)) return [];
-    const { page, title, text } = section;
-    const sum = byTerm.reduce((total, scores, term) => total + (scores[index] ?? 0) * (rarities[term] ?? 0), 0);
-    const titleShare = findMatches(title, terms).reduce((total, [start, end]) => total + end - start, 0) / title.length;
-    const bonus = (titleShare || 0) + Number(terms.length > 1 && phrase.test(`${title} ${text}`));
-    const weight = PAGE_WEIGHTS.find(([pattern]) => pattern.test(page))?.[1] ?? OTHER_PAGES_WEIGHT;
-    return { section, score: weight * (sum / terms.length / meanRarity + bonus) };
+/** Indexes `sections`. The returned function lists those that contain all words of a query, best first. */
+export function createSearch(sections: readonly Section[]): (query: string) => readonly Section[] {
+  const index = new MiniSearch({
+    fields: ["topTitle", "title", "pageTitle", "text"],
+    tokenize: (text) => text.match(WORD) ?? [],
+    // Each part of a camelCase or snake_case name counts as a word too.
+    processTerm: (word) =>
+      [...new Set([word, ...word.split(/(?<=[a-z])(?=[A-Z])|_/)])].map((part) => stem(part.toLowerCase())),
+    searchOptions: {
+      combineWith: "AND",
+      tokenize: stems,
+      processTerm: (word) => word,
+      prefix: (word) => word.length > 2,
+      boost: { topTitle: 2, title: 2, pageTitle: 0.7 },
+      boostDocument: (id: number) =>
+        PAGE_WEIGHTS.find(([pattern]) => pattern.test(sections[id]?.page ?? ""))?.[1] ?? OTHER_PAGES_WEIGHT,
+    },
   });
-  const perPage = new Map<string, number>();
-  return scored
-    .sort((a, b) => b.score - a.score)
-    .map(({ section }) => section)
-    .filter(({ page }) => {
+  index.addAll(sections.map((section, id) => ({ ...section, id, topTitle: section.id === "" ? section.title : "" })));
+  return (query) => {
+    const perPage = new Map<string, number>();
+    const ranked = index.search(query).flatMap(({ id }) => sections[id] ?? []);
+    return ranked.filter(({ page }) => {
       const count = (perPage.get(page) ?? 0) + 1;
       perPage.set(page, count);
       return count <= MAX_PER_PAGE;
     });
-}
-
-function termScore({ pageTitle, id, title, text }: Section, term: RegExp): number {
-  const count = (field: string): number => (field.search(term) < 0 ? 0 : findMatches(field, [term]).length);
-  const frequency = count(text);
-  const inText = (2.2 * frequency) / (frequency + 1.2 * (0.5 + (0.5 * text.length) / TYPICAL_LENGTH));
-  if (id === "") return inText + (count(title) > 0 ? 4 : 0);
-  return inText + (count(title) > 0 ? 2 : 0) + (count(pageTitle) > 0 ? 0.7 : 0);
+  };
 }
 
 /** Returns the passage of `text` that has the most of the terms. */
