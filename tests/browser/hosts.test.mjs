@@ -311,10 +311,12 @@ describe("hosts", { concurrency: 3 }, () => {
   test("the entry points for pages do not load the hosts' code", () => {
     for (const entry of ["index.js", "inline.js", "tab.js", "tab-worker.js", "commands.js"]) {
       // Only a client whose outbox has the `storage` option loads the SQLite modules.
-      assert.deepEqual(importsOf(entry, /from "\.\/([\w-]+\.js)"/g, /^(server|cloudflare|sqlite)/), []);
-      assert.deepEqual(importsOf(entry, /"\.\/([\w-]+\.js)"/g, /^(server|cloudflare)/), []);
+      assert.deepEqual(importsOf(entry, /from "(\.[\w./-]+\.js)"/g, /^(server|cloudflare|sqlite)/), []);
+      assert.deepEqual(importsOf(entry, /"(\.[\w./-]+\.js)"/g, /^(server|cloudflare)/), []);
     }
-    assert.deepEqual(importsOf("server.js", /from "\.\/([\w-]+\.js)"/g, /^(sqlite|bridge)\.js/), ["sqlite.js"]);
+    assert.deepEqual(importsOf("server.js", /from "(\.[\w./-]+\.js)"/g, /^(sqlite|bridge)\/index/), [
+      "sqlite/index.js",
+    ]);
   });
 });
 
@@ -358,7 +360,7 @@ function importsOf(entry, pattern, filter) {
   const files = new Set([entry]);
   for (const file of files) {
     const code = readFileSync(join(project.path, "node_modules/skylark-mq", file), "utf8");
-    for (const [, name] of code.replace(/^ *(\/?\*|\/\/).*/gm, "").matchAll(pattern)) files.add(name);
+    for (const [, name] of code.replace(/^ *(\/?\*|\/\/).*/gm, "").matchAll(pattern)) files.add(join(file, "..", name));
   }
   return [...files].filter((name) => filter.test(name));
 }

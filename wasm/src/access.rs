@@ -31,7 +31,7 @@ const SETTING_NAMES: [(&str, &str); 6] = [
 
 #[wasm_bindgen]
 extern "C" {
-    /// See `wasm/npm/src/server-tokens.ts`.
+    /// See `wasm/npm/src/server/tokens.ts`.
     pub type TokenVerifier;
     /// Resolves with `{claims}`, or with the reason to refuse the token.
     #[wasm_bindgen(method)]

@@ -1,5 +1,5 @@
 //! Access control for the sockets that a server or a Durable Object accepts. Core's session checks each request against
-//! the broker's users. JavaScript closes a socket when its token expires (`wasm/npm/src/server-socket.ts`).
+//! the broker's users. JavaScript closes a socket when its token expires (`wasm/npm/src/server/socket.ts`).
 //!
 //! Invariant: no request of a guarded connection reaches a state machine without a valid token or signature (SEC-5).
 

@@ -111,10 +111,15 @@ pub(crate) fn build(project: &Project, quality: Quality, modules: &[String]) -> 
         Quality::Release => build_release(project, &toolchain, &node, &config, &bound)?,
     }
     let package = package_dir(project);
+    // An earlier build may have left files that no longer belong to the package.
+    remove_dir(&package)?;
     make_dir(&package.join("wasm"))?;
+    let variants = read_config(project)?.variants;
     for entry in fs::read_dir(&bound)? {
         let name = entry?.file_name();
-        copy_file(&bound.join(&name), &package.join("wasm").join(name))?;
+        if variants.contains_key(name.to_string_lossy().split('.').next().unwrap_or_default()) {
+            copy_file(&bound.join(&name), &package.join("wasm").join(name))?;
+        }
     }
     compile_typescript(project, &node, &package)?;
     // The conversion needs the glue of every module.
@@ -345,8 +350,6 @@ fn check(project: &Project, name: &str, variant: &Variant, module: &Path) -> Res
 /// Compiles wasm/npm/src into the package and copies in the other files that npm publishes.
 fn compile_typescript(project: &Project, node: &Node, package: &Path) -> Result<()> {
     let source = project.root.join("wasm/npm");
-    // The console of an earlier build may not match the new modules.
-    remove_dir(&package.join("up"))?;
     project.step("compile wasm/npm (tsc)", || {
         // Only the development server may use Node's types, so it is a separate project.
         [&source.join("src/up"), &source].into_iter().try_for_each(|dir| {

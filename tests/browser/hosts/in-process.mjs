@@ -204,7 +204,7 @@ test("maxLogBytes bounds the file, and a cache smaller than a message serves eve
 });
 
 test("deleted data leaves the database and its write-ahead log within a minute", async (t) => {
-  const { openSqliteFile } = await import(new URL("sqlite-drivers.js", import.meta.resolve("skylark-mq/server")).href);
+  const { openSqliteFile } = await import(new URL("sqlite/drivers.js", import.meta.resolve("skylark-mq/server")).href);
   t.mock.timers.enable({ apis: ["setTimeout"] });
   const path = newPath();
   const storage = await openSqliteFile(path);

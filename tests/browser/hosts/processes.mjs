@@ -107,9 +107,7 @@ async function prepareWorker(home, env, { flags = [] }) {
   };
   const output = { file: join(home, "bundle.js"), codeSplitting: false };
   await build({ cwd: home, input: "worker.mjs", external: /^(node|cloudflare):/, plugins: [wasm], output });
-  const modules = [...names].map(
-    (name) => `(name = "${name}", wasm = embed "node_modules/skylark-mq/wasm/${name}")`,
-  );
+  const modules = [...names].map((name) => `(name = "${name}", wasm = embed "node_modules/skylark-mq/wasm/${name}")`);
   const bindings = Object.entries(env).map(([name, text]) => `(name = "${name}", text = ${JSON.stringify(text)})`);
   const config = `
     using Workerd = import "/workerd/workerd.capnp";

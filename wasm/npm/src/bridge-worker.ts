@@ -1,7 +1,7 @@
-// The script of the worker that runs a tab cluster's bridge. See tab-bridge.ts.
+// The script of the worker that runs a tab cluster's bridge. See tab/bridge.ts.
 
-import { type RunningBridge, runBridge } from "./bridge.js";
-import type { BridgeStatus, TabBridgeOptions } from "./bridge-types.js";
+import { type RunningBridge, runBridge } from "./bridge/index.js";
+import type { BridgeStatus, TabBridgeOptions } from "./bridge/types.js";
 import type { Hello } from "./connect-types.js";
 import { attend, type Parent } from "./crew.js";
 import { UsageError } from "./errors.js";

@@ -18,7 +18,7 @@ import { startWorker } from "./job-worker.js";
 import type { ParsedHooks } from "./hooked-producer.js";
 import { type Client as Glue, listeners } from "./load.js";
 import { readMessages, type ReceivedMessage, Sent } from "./message.js";
-import type { KeptOutbox } from "./outbox.js";
+import type { KeptOutbox } from "./outbox/index.js";
 import { deferIfHidden, onPageWake } from "./page-timers.js";
 import { Parcel } from "./parcel.js";
 import { WasmProducer } from "./producer.js";

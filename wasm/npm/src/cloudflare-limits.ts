@@ -3,8 +3,8 @@
 // Invariant: an existing store keeps its defaults.
 
 import { UsageError } from "./errors.js";
-import { META } from "./sqlite.js";
-import { type DurableObjectSql, openDurableObjectSql } from "./sqlite-drivers.js";
+import { type DurableObjectSql, openDurableObjectSql } from "./sqlite/drivers.js";
+import { META } from "./sqlite/index.js";
 
 interface StorageLimits {
   maxLogBytes: number;

@@ -3,7 +3,7 @@
 // A bundler finds the modules by their imports. A workerd configuration lists them by hand instead.
 
 import { UsageError } from "./errors.js";
-import type { CompiledModules } from "./server-module.js";
+import type { CompiledModules } from "./server/module.js";
 import bridge from "./wasm/bridge.wasm";
 import client from "./wasm/client.wasm";
 

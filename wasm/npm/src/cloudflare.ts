@@ -7,15 +7,15 @@
 // While the broker runs, that alarm is at most `WATCHDOG_MS` away.
 
 import { DurableObject } from "cloudflare:workers";
-import type { BridgedTopic } from "./bridge-types.js";
+import type { BridgedTopic } from "./bridge/types.js";
 import { resolveStorageLimits } from "./cloudflare-limits.js";
 import { loadModules } from "./cloudflare-modules.js";
 import { UsageError } from "./errors.js";
-import type { Operator } from "./operator-types.js";
-import { BROKER_OPTIONS, EmbeddedBroker } from "./server-broker.js";
-import { API_PATH } from "./server-http.js";
-import type { BrokerOptions, LocalConnectOptions, ServerSocket } from "./server-types.js";
-import { type DurableObjectSql, openDurableObjectSql } from "./sqlite-drivers.js";
+import type { Operator } from "./operator/types.js";
+import { BROKER_OPTIONS, EmbeddedBroker } from "./server/broker.js";
+import { API_PATH } from "./server/http.js";
+import type { BrokerOptions, LocalConnectOptions, ServerSocket } from "./server/types.js";
+import { type DurableObjectSql, openDurableObjectSql } from "./sqlite/drivers.js";
 import type { Client } from "./types.js";
 import { warnUnknown } from "./unknown-options.js";
 
@@ -217,7 +217,7 @@ function bridgeRetryMs(outbound: readonly BridgedTopic[]): number {
   return ages.length === 0 ? WATCHDOG_MS : Math.min(Math.max(Math.max(...ages) / 2, MIN_RETRY_MS), MAX_RETRY_MS);
 }
 
-export type { BridgedTopic, BridgeOptions, BridgeStatus } from "./bridge-types.js";
+export type { BridgedTopic, BridgeOptions, BridgeStatus } from "./bridge/types.js";
 export type {
   ArchiveSource,
   BrokerEvent,
@@ -225,4 +225,4 @@ export type {
   LocalConnectOptions,
   TokenOptions,
   TokenPolicy,
-} from "./server-types.js";
+} from "./server/types.js";

@@ -8,9 +8,9 @@ import { wayTo } from "./connect.js";
 import type { WayOptions } from "./connect-types.js";
 import { ConnectionPool, exchangeOnce } from "./connections.js";
 import { UsageError } from "./errors.js";
-import { createOperator } from "./operator.js";
-import { type CommandFailure, throwIfFailed } from "./operator-calls.js";
-import type { Operator } from "./operator-types.js";
+import { createOperator } from "./operator/index.js";
+import { type CommandFailure, throwIfFailed } from "./operator/calls.js";
+import type { Operator } from "./operator/types.js";
 import { CONNECT_OPTIONS } from "./option-names.js";
 import { isCloudflareWorker } from "./runtime.js";
 import { namesOf, warnUnknown } from "./unknown-options.js";
@@ -108,6 +108,6 @@ function moment(value: unknown, flag: string): string {
 }
 
 export { ConnectionError, RefusedError, SkylarkError, TimeoutError, UsageError } from "./errors.js";
-export type * from "./operator-types.js";
+export type * from "./operator/types.js";
 export type * from "./diagnosis-types.js";
-export type { BridgedTopic } from "./bridge-types.js";
+export type { BridgedTopic } from "./bridge/types.js";

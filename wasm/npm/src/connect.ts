@@ -51,7 +51,7 @@ async function connectOnce(load: Load, to: string | readonly string[] | Port, op
   try {
     if (options.outbox) {
       // What is sent is kept, so nobody has to be there yet.
-      const { KeptOutbox } = await import("./outbox.js");
+      const { KeptOutbox } = await import("./outbox/index.js");
       const owner = { accessKey: options.accessKey, timeout, port };
       client.outbox = await KeptOutbox.open(client, way.shown, options.outbox === true ? {} : options.outbox, owner);
     } else {

@@ -1,7 +1,7 @@
 // Counts dead letters without reading them.
 
-import { type Backend, call, countOffsets } from "./operator-calls.js";
-import type { DeadLetterCount, DeadLetterCounts, PartialResult } from "./operator-types.js";
+import { type Backend, call, countOffsets } from "./operator/calls.js";
+import type { DeadLetterCount, DeadLetterCounts, PartialResult } from "./operator/types.js";
 import type { OffsetRange, Source } from "./queue-merge.js";
 
 export const DLQ_PREFIX = "%DLQ%";

@@ -1,6 +1,6 @@
 // The public types of the diagnosis, which `skylark status` shares.
 
-import type { ConsumerGroup, MessagePosition, OperatorOptions, PartialResult } from "./operator-types.js";
+import type { ConsumerGroup, MessagePosition, OperatorOptions, PartialResult } from "./operator/types.js";
 
 /** The options of `diagnose`. */
 export interface DiagnosisOptions extends OperatorOptions {

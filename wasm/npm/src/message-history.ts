@@ -1,8 +1,8 @@
 // Finds out what happened to a message: its trace records, and its outcome in each consumer group.
 
-import * as args from "./operator-args.js";
-import { type Backend, call } from "./operator-calls.js";
-import type { MessageOutcome, MessageOutcomes, MessagePosition, MessageTrace, TraceRecord } from "./operator-types.js";
+import * as args from "./operator/args.js";
+import { type Backend, call } from "./operator/calls.js";
+import type { MessageOutcome, MessageOutcomes, MessagePosition, MessageTrace, TraceRecord } from "./operator/types.js";
 import { decodeMessage, readRecords } from "./stored-message.js";
 import type { Message } from "./types.js";
 

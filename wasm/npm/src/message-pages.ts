@@ -4,8 +4,8 @@ import { maybe, text, whole } from "./check.js";
 import { count, DLQ_PREFIX, deadLetterQueues } from "./dead-letter-queues.js";
 import { UsageError } from "./errors.js";
 import { unpack } from "./message.js";
-import * as args from "./operator-args.js";
-import { type Backend, call, mapConcurrently } from "./operator-calls.js";
+import * as args from "./operator/args.js";
+import { type Backend, call, mapConcurrently } from "./operator/calls.js";
 import type {
   DeadLetter,
   DeadLetterOptions,
@@ -16,7 +16,7 @@ import type {
   MessageStorage,
   StoredMessage,
   TopicDescription,
-} from "./operator-types.js";
+} from "./operator/types.js";
 import { type MergeRequest, mergeQueues, type OffsetRange, type Source } from "./queue-merge.js";
 import { decodeMessage, readRecords, type StoredRecord } from "./stored-message.js";
 

@@ -4,8 +4,8 @@
 // also holds a bound on the store time of each queue's next message, so a page reads only the queues that can contribute.
 
 import { SkylarkError, UsageError } from "./errors.js";
-import { type Backend, call, countOffsets, type KnownBroker, mapConcurrently } from "./operator-calls.js";
-import type { ServerFailure } from "./operator-types.js";
+import { type Backend, call, countOffsets, type KnownBroker, mapConcurrently } from "./operator/calls.js";
+import type { ServerFailure } from "./operator/types.js";
 import { pulledOffset, readRecords, type StoredRecord } from "./stored-message.js";
 
 /** The offsets from `start` up to, but not including, `end`. */

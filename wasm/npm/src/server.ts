@@ -1,9 +1,9 @@
 // skylark-mq/server: a persistent broker inside a program in Node, Deno or Bun.
 
 import { UsageError } from "./errors.js";
-import { BROKER_OPTIONS, EmbeddedBroker, SERVER_SOCKET_LIMITS } from "./server-broker.js";
-import type { Broker, BrokerOptions } from "./server-types.js";
-import { openSqliteFile } from "./sqlite-drivers.js";
+import { BROKER_OPTIONS, EmbeddedBroker, SERVER_SOCKET_LIMITS } from "./server/broker.js";
+import type { Broker, BrokerOptions } from "./server/types.js";
+import { openSqliteFile } from "./sqlite/drivers.js";
 import { warnUnknown } from "./unknown-options.js";
 
 /** The options of `openBroker`. */
@@ -27,5 +27,5 @@ export async function openBroker(options: ServerOptions): Promise<Broker> {
   return EmbeddedBroker.open(options, { openStorage: () => openSqliteFile(storage), sockets: SERVER_SOCKET_LIMITS });
 }
 
-export type { BridgedTopic, BridgeOptions, BridgeStatus } from "./bridge-types.js";
-export type * from "./server-types.js";
+export type { BridgedTopic, BridgeOptions, BridgeStatus } from "./bridge/types.js";
+export type * from "./server/types.js";

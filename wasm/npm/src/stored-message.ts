@@ -4,8 +4,8 @@ import { type CodecLoader, decompress, MAX_BODY_BYTES } from "./codecs.js";
 import { BodyError } from "./errors.js";
 import { LITE_TOPIC, SUBJECT } from "./lite-name.js";
 import { IDEMPOTENCY_KEY, unpack } from "./message.js";
-import { type Backend, call } from "./operator-calls.js";
-import type { PartialResult, StoredMessage } from "./operator-types.js";
+import { type Backend, call } from "./operator/calls.js";
+import type { PartialResult, StoredMessage } from "./operator/types.js";
 import type { QueueRef } from "./types.js";
 
 /** A message as its broker stores it. */

@@ -8,13 +8,13 @@
 // Must stay true: a hub runs only while the lock is held; who loses it shuts the hub first. That a stolen lock or a
 // frozen tab harms nothing is not decided here, but in each transaction of the store (wasm/src/store/mod.rs).
 
-import type { BridgeStatus } from "./bridge-types.js";
+import type { BridgeStatus } from "./bridge/types.js";
 import { isClientGone } from "./client-presence.js";
 import type { Hello } from "./connect-types.js";
 import { attend, type Parent } from "./crew.js";
 import { bytes, listeners, start as run } from "./load.js";
 import type { FromWorker, Order, Start, TabEvent, ToWorker } from "./tab.js";
-import { announceBridge, isBridgeAnnounced, type SharedSettings, shouldTakeOver } from "./tab-settings.js";
+import { announceBridge, isBridgeAnnounced, type SharedSettings, shouldTakeOver } from "./tab/settings.js";
 // Not loaded when it is needed: bundlers that make a worker one classic script, as Vite before 8, refuse that.
 import * as glue from "./wasm/broker.js";
 

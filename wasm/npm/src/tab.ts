@@ -2,8 +2,8 @@
 // protocol over MessagePorts. In a browser the messages are kept in IndexedDB, and all tabs of an origin that start a cluster
 // of one name share it: the broker runs in one of them, as tab-worker.ts explains. The file preset.ts starts clusters of several brokers.
 
-import { type StoreLimits, storeLimitsOf } from "./bridge-options.js";
-import type { BridgeStatus, TabBridgeOptions } from "./bridge-types.js";
+import { type StoreLimits, storeLimitsOf } from "./bridge/options.js";
+import type { BridgeStatus, TabBridgeOptions } from "./bridge/types.js";
 import { text } from "./check.js";
 import { ClientPorts } from "./client-ports.js";
 import { ClusterId } from "./cluster-id.js";
@@ -14,12 +14,12 @@ import { SkylarkError, tell, UsageError } from "./errors.js";
 import { OwnClients, storeReplaced } from "./own-clients.js";
 import { watchSuspension } from "./page-lifecycle.js";
 import { startPreset } from "./preset.js";
-import { TabBridge } from "./tab-bridge.js";
-import { type SharedSettings, sharedSettingsOf, warnIfOverridden } from "./tab-settings.js";
+import { TabBridge } from "./tab/bridge.js";
+import { type SharedSettings, sharedSettingsOf, warnIfOverridden } from "./tab/settings.js";
 import type { Client, ConnectOptions, Port } from "./types.js";
 import { namesOf, warnUnknown } from "./unknown-options.js";
 
-export type { BridgedTopic, BridgeOptions, BridgeStatus, TabBridgeOptions } from "./bridge-types.js";
+export type { BridgedTopic, BridgeOptions, BridgeStatus, TabBridgeOptions } from "./bridge/types.js";
 
 /**
  * Where the messages are: "relaxed" is IndexedDB, where an acknowledged message survives the end of tab and browser;

@@ -1,7 +1,7 @@
 // Service workers forbid `import()`, so `skylark-mq/inline` must connect without it.
 
 import assert from "node:assert/strict";
-import { mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
@@ -11,7 +11,8 @@ test("the inline client signs requests and accepts hooks without dynamic imports
   const dir = mkdtempSync(join(tmpdir(), "skylark-inline-"));
   t.after(() => rmSync(dir, { recursive: true }));
   symlinkSync(new URL("wasm", built), join(dir, "wasm"));
-  for (const name of readdirSync(built).filter((name) => /\.js(on)?$/.test(name))) {
+  for (const name of readdirSync(built, { recursive: true }).filter((name) => /^(?!wasm|up).*\.js(on)?$/.test(name))) {
+    mkdirSync(join(dir, name, ".."), { recursive: true });
     const source = readFileSync(new URL(name, built), "utf8");
     writeFileSync(join(dir, name), source.replaceAll('import("', 'Promise.reject("'));
   }

@@ -3,8 +3,8 @@
 import assert from "node:assert/strict";
 import { ConnectionError, folder, RefusedError } from "./package.mjs";
 
-const { OutboxSender } = await import(new URL("outbox-sender.js", folder));
-const { canPin } = await import(new URL("outbox-store.js", folder));
+const { OutboxSender } = await import(new URL("outbox/sender.js", folder));
+const { canPin } = await import(new URL("outbox/store.js", folder));
 const { setImmediate } = globalThis;
 
 const RETRYABLE = ["TOPIC_NOT_EXIST", "NO_PERMISSION", "SERVICE_NOT_AVAILABLE", "SYSTEM_ERROR"];

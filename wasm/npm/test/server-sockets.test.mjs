@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { folder } from "./package.mjs";
 
-const { Sockets } = await import(new URL("server-socket.js", folder));
+const { Sockets } = await import(new URL("server/socket.js", folder));
 
 const LIMITS = { sockets: 3, unauthenticated: 2, inputBytes: 0, outputBytes: 4 << 20 };
 

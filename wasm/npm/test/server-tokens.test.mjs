@@ -8,7 +8,7 @@ import { createServer } from "node:http";
 import { test } from "node:test";
 import { folder } from "./package.mjs";
 
-const { TokenVerifier } = await import(new URL("server-tokens.js", folder));
+const { TokenVerifier } = await import(new URL("server/tokens.js", folder));
 
 const golden = (name) => readFileSync(new URL(`../../../tests/golden/${name}`, import.meta.url), "utf8");
 const [TOKENS, JWKS] = [golden("tokens.txt").trim().split("\n"), JSON.parse(golden("jwks.json"))];

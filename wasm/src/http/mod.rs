@@ -1,4 +1,4 @@
-//! Runs the handlers of `skylark-http` for `broker.fetch`. `wasm/npm/src/server-http.ts` holds the `Request` and the
+//! Runs the handlers of `skylark-http` for `broker.fetch`. `wasm/npm/src/server/http.ts` holds the `Request` and the
 //! `Response`.
 
 mod budget;

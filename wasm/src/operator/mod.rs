@@ -1,6 +1,6 @@
 //! Exposes the typed operations of `skylark_admin::operator` to JavaScript.
 //!
-//! Arguments and results are JSON in the shapes of `wasm/npm/src/operator-types.ts`, with times in Unix milliseconds.
+//! Arguments and results are JSON in the shapes of `wasm/npm/src/operator/types.ts`, with times in Unix milliseconds.
 //! The TypeScript validates the arguments.
 
 mod diagnosis;

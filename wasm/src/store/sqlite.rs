@@ -1,4 +1,4 @@
-//! The SQLite storage backend: bindings to the classes in `wasm/npm/src/sqlite.ts`. Reads are synchronous.
+//! The SQLite storage backend: bindings to the classes in `wasm/npm/src/sqlite/index.ts`. Reads are synchronous.
 
 use js_sys::{Object, Promise, Reflect, Uint8Array};
 use skylark_core::ids::LogPos;
@@ -75,7 +75,7 @@ impl SqliteTransaction {
     }
 }
 
-/// Converts an exception from `sqlite.ts`.
+/// Converts an exception from `sqlite/index.ts`.
 impl From<JsValue> for StorageError {
     fn from(error: JsValue) -> Self {
         let is_full = Reflect::get(&error, &"codeName".into()).is_ok_and(|name| name == "STORAGE_FULL");

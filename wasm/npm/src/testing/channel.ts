@@ -1,6 +1,6 @@
 // Connections whose messages are tasks of a virtual clock, so that a test broker knows when none is in flight.
 
-import { PortLike, type PortMessage } from "../server-channel.js";
+import { PortLike, type PortMessage } from "../server/channel.js";
 
 type Post = (task: () => void) => void;
 

@@ -6,7 +6,7 @@
 
 import { readAdminModule } from "../admin-module.js";
 import { type Broker, bytes, bytesOf, type Client } from "../load.js";
-import { readServerModule } from "../server-module.js";
+import { readServerModule } from "../server/module.js";
 import type * as Admin from "../wasm/admin.js";
 import { GLUE_SOURCES } from "../wasm/glue-sources.js";
 

@@ -2,8 +2,8 @@
 
 import { CodecLoader } from "../codecs.js";
 import { exchangeOnce } from "../connections.js";
-import { createOperator } from "../operator.js";
-import type { Operator } from "../operator-types.js";
+import { createOperator } from "../operator/index.js";
+import type { Operator } from "../operator/types.js";
 import { TAB_NAMESRV } from "../way.js";
 import { instantiate } from "./modules.js";
 

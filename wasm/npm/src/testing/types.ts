@@ -1,7 +1,7 @@
 // The public types of skylark-mq/testing.
 
-import type { DeadLetter, Operator } from "../operator-types.js";
-import type { LocalConnectOptions } from "../server-types.js";
+import type { DeadLetter, Operator } from "../operator/types.js";
+import type { LocalConnectOptions } from "../server/types.js";
 import type { Client } from "../types.js";
 
 /** The options of `startTestBroker`. */

@@ -4,7 +4,7 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 import { Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import type { ReadableStream } from "node:stream/web";
-import type { Broker } from "../server-types.js";
+import type { Broker } from "../server/types.js";
 
 export async function serveApi(broker: Broker, incoming: IncomingMessage, outgoing: ServerResponse): Promise<void> {
   const left = new AbortController();

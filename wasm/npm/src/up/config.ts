@@ -3,7 +3,7 @@
 import process from "node:process";
 import { loadAdmin } from "../admin-module.js";
 import { UsageError } from "../errors.js";
-import type { TokenOptions } from "../server-types.js";
+import type { TokenOptions } from "../server/types.js";
 import { readJson, readText } from "./options.js";
 
 type Settings = Readonly<Record<string, string>>;

@@ -2,7 +2,7 @@
 
 import { parseArgs } from "node:util";
 import { SkylarkError, UsageError } from "../errors.js";
-import type { DeadLetter, Operator, PartialResult } from "../operator-types.js";
+import type { DeadLetter, Operator, PartialResult } from "../operator/types.js";
 import { openOperator, REMOTE_FLAGS, REMOTE_HELP } from "./remote.js";
 
 const HELP = `List the pending dead letters of a consumer group, or deliver them to it again

@@ -3,8 +3,8 @@
 
 import process from "node:process";
 import { SkylarkError } from "../errors.js";
-import type { BrokerEvent } from "../server-types.js";
-import { hasSqlite } from "../sqlite-drivers.js";
+import type { BrokerEvent } from "../server/types.js";
+import { hasSqlite } from "../sqlite/drivers.js";
 import { apply } from "./apply.js";
 import { type Config, readConfig } from "./config.js";
 import { dlq } from "./dlq.js";

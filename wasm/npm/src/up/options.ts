@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 import { resolve } from "node:path";
 import { parseArgs } from "node:util";
 import { UsageError } from "../errors.js";
-import type { TokenOptions } from "../server-types.js";
+import type { TokenOptions } from "../server/types.js";
 import { decodeText } from "../vendor/encoding.js";
 
 export const LIMITATIONS = `This server is for development. Unlike the native server (\`skylark up\`), it has no gRPC,

@@ -3,7 +3,7 @@
 import { readFile } from "node:fs/promises";
 import process from "node:process";
 import { openCommands } from "../commands.js";
-import type { Operator } from "../operator-types.js";
+import type { Operator } from "../operator/types.js";
 import type { TlsOptions } from "../tls-types.js";
 
 export const REMOTE_FLAGS = { namesrv: { type: "string", short: "n" }, help: { type: "boolean", short: "h" } } as const;

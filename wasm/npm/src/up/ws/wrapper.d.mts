@@ -3,7 +3,7 @@
 
 import type { IncomingMessage } from "node:http";
 import type { Duplex } from "node:stream";
-import type { ServerSocket } from "../../server-types.js";
+import type { ServerSocket } from "../../server/types.js";
 
 export class WebSocketServer {
   constructor(options: { noServer: true; maxPayload: number });
