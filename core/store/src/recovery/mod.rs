@@ -482,6 +482,8 @@ impl Recovery {
     /// Returns the result. Call this after [`RecoveryStep::Finished`].
     pub fn finish(mut self) -> RecoveredStore {
         let end = self.pos;
+        debug_assert!(self.trusted_end <= end, "recovery truncates the checkpointed log at {end:?}");
+        debug_assert!(self.report.corrupt.iter().all(|range| range.at < end), "a skipped range is beyond {end:?}");
         let stale = self.stale().collect();
         let stored = self.last_stored;
         self.light.seal();

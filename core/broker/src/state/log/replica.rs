@@ -181,6 +181,11 @@ impl<S: Store, A> Log<S, A> {
         }
         // If a truncation to an earlier position was requested in the meantime, leave that request pending.
         self.truncation.requested.take_if(|requested| *requested == to);
+        debug_assert!(self.start() <= to, "the truncation to {to:?} reaches before the start of the log");
+        debug_assert!(
+            self.entries.range(..self.dispatched).all(|entry| entry.unit.at < to),
+            "the truncation to {to:?} removes a message that consumers can read"
+        );
         self.commit_log.on_truncated(to);
         if self.padding.end > to {
             self.padding = LogPos(0)..LogPos(0);

@@ -560,6 +560,8 @@ impl<S: Store, A> Log<S, A> {
             }
             return;
         }
+        debug_assert!(new_start.0.is_multiple_of(self.segment_size()), "{new_start:?} is within a segment");
+        debug_assert!(new_start <= self.released(), "{new_start:?} is beyond the visible and copied records");
         let (names, queues) = self.queues.plan_trim(new_start);
         self.retention.op = RetentionOp::Deleting { new_start, reason, queues: names };
         self.requests.push_back(StoreRequest::DeleteSegments { new_start, queues });

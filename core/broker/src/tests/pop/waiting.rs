@@ -63,6 +63,20 @@ fn any_number_of_jobs_waits_without_blocking_the_others() {
 }
 
 #[test]
+fn the_offsets_of_a_group_count_its_unclaimed_jobs() {
+    let unclaimed = |node: &mut RestartableBroker| {
+        let reply = node.request(Request::ConsumeStats { group: "G", topic: Some("T"), topics: None });
+        let Some(Reply::Body(body)) = reply else { panic!("no statistics") };
+        ConsumeStats::decode(&body).expect("statistics").queues.remove(0).1.unclaimed
+    };
+    let mut node = with_jobs(5, |n| if n < 3 { "b" } else { "a" });
+    assert_eq!(work(&mut node, "G", "a"), [3, 4]);
+    assert_eq!(unclaimed(&mut node), Some(3));
+    assert_eq!(work(&mut node, "G", "b"), [0, 1, 2]);
+    assert_eq!(unclaimed(&mut node), None);
+}
+
+#[test]
 fn scattered_jobs_move_to_the_retry_topic_until_their_worker_or_another_group_runs_them() {
     for group in ["G", "other"] {
         let mut node = with_jobs(3000, |n| ["a", "b"][n % 2]);

@@ -314,11 +314,22 @@ impl<S: Store> Broker<S> {
             run.limit = run.limit.min(self.segment_start(run.old_end));
         }
         run.has_drops &= self.dropped_parts(run).count() > 0;
+        debug_assert_eq!(self.unauthorized_loss(run), None, "DUR-11: no setting lets this run delete an owed message");
         if run.limit <= run.old_start && !run.has_drops || run.plan.disk_reason == Reason::Leader {
             return self.approve_deletion(now, run, run.limit);
         }
         self.retention.deadline = Some(now.mono.plus_ms(RENEW_TIMEOUT_MS));
         Next::Continue(Stage::Renewing)
+    }
+
+    /// Returns a claim that loses messages in a run, although neither a retention nor a setting allows that.
+    fn unauthorized_loss<'r>(&self, run: &'r Run) -> Option<&'r Claim> {
+        let lost = run.lost_heads.iter().filter(|(at, _)| *at < run.limit.max(run.old_start));
+        let unforced = lost.filter(|_| run.droppable <= run.old_start && self.can_lose(run));
+        unforced.map(|(_, head)| &run.claims[head.claim]).find(|claim| {
+            let can_expire = self.config.retention.expires_owed() || run.expired.contains_key(&claim.topic);
+            !(claim.is_history || can_expire && !claim.is_hold || self.can_evict(claim))
+        })
     }
 
     fn start_saving(&mut self, now: Now, run: &Run, markers_end: LogPos) -> Stage {

@@ -9,8 +9,16 @@
 //! | An owed message (`limits::owed`) | It is copied too, or else limits the deletion (`owed`, `space`, `scan`) |
 //! | A durable lane | It is renewed first |
 //!
-//! `deletion` runs the stages of a run. `measure` sizes each topic's backlog, and `limits::admission` makes a send wait, or
-//! refuses it, when the log is full. `erasure` makes the segments of a quiet broker due. Claims have no state of their own, so they also apply on replicas and after a restart.
+//! When the disk fills, a run goes through these steps, which `deletion` drives:
+//! 1. `owed` finds the oldest owed message of each topic, and `plan` adds what each topic's retention keeps.
+//! 2. `space` decides which of the other records yield. Its header states their order.
+//! 3. `scan` stops the deletion at the first owed message that is not copied, unless a setting lets that message go.
+//! 4. `keep` copies the surviving records, and the log deletes the oldest segments.
+//! 5. If too little is free, `limits::admission` refuses sends until a consumer or an operator releases messages.
+//!
+//! Before that, `measure` sizes each topic's backlog, so that sends to a topic that would fill the store are refused first.
+//! `erasure` makes the segments of a quiet broker due. Claims have no state of their own, so they also apply on replicas
+//! and after a restart.
 //!
 //! Invariants (DUR-8, DUR-9, DUR-11):
 //! - An owed message is deleted only if its topic's retention or a setting asks for that.

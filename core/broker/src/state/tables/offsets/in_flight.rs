@@ -243,6 +243,10 @@ impl InFlight {
         self.update_committed(&group_queue).unwrap_or(offset)
     }
 
+    pub(super) fn first_unacknowledged(&self, group: &str, topic: &str, queue_id: u32) -> Option<i64> {
+        self.table.get(&(group.into(), topic.into(), queue_id))?.first()
+    }
+
     /// Raises the next offset to pop. Returns `false` unless messages of unordered pops are in flight.
     pub(super) fn advance(&mut self, group: &str, topic: &str, queue_id: u32, offset: i64) -> bool {
         if self.table.is_empty() {
@@ -579,7 +583,7 @@ impl ConsumerOffsets {
     fn sync_committed(&mut self, group_queue: &GroupQueue) {
         touch(&mut self.touched, &group_queue.0, &group_queue.1);
         if let Some(committed) = self.in_flight.update_committed(group_queue) {
-            self.set(&group_queue.0, &group_queue.1, group_queue.2, committed);
+            self.set_checked(&group_queue.0, &group_queue.1, group_queue.2, committed);
         }
         self.dirty = true;
     }

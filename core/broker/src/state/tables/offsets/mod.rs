@@ -340,6 +340,16 @@ impl ConsumerOffsets {
     /// offset count as consumed, even if the consumer has not acknowledged them.
     pub fn commit(&mut self, group: &str, topic: &str, queue_id: u32, offset: i64) {
         let offset = self.in_flight.on_commit(group, topic, queue_id, offset);
+        self.set_checked(group, topic, queue_id, offset);
+    }
+
+    /// Stores an offset that this broker has decided on. A follower uses [`Self::set`], because the leader's offset can
+    /// precede the acknowledgments in the same entry.
+    fn set_checked(&mut self, group: &str, topic: &str, queue_id: u32, offset: i64) {
+        debug_assert!(
+            self.in_flight.first_unacknowledged(group, topic, queue_id).is_none_or(|first| offset <= first),
+            "DEL-4: offset {offset} of {group} passes an unacknowledged message in queue {queue_id} of {topic}"
+        );
         self.set(group, topic, queue_id, offset);
     }
 
