@@ -35,7 +35,7 @@ impl Drop for HttpConn {
 
 impl skylark_http::Host for HttpHost {
     type Store = Backend;
-    type HttpConn = HttpConn;
+    type Conn = HttpConn;
     type Charge = Charge;
     type Sleep = TimeoutFuture;
     type Remotes = Infallible;

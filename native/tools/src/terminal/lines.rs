@@ -67,7 +67,7 @@ impl<R: AsyncBufRead + Unpin> Lines<R> {
             match piece {
                 b"\n" if self.follows_cr => {}
                 [text @ .., b'\n' | b'\r'] => {
-                    self.complete.push_back([&std::mem::take(&mut self.partial), text].concat())
+                    self.complete.push_back([&std::mem::take(&mut self.partial), text].concat());
                 }
                 text => self.partial.extend_from_slice(text),
             }
