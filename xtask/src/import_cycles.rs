@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn only_handler_files_name_the_broker_or_close_a_cycle() {
         let state = ("log/mod.rs", "use super::parked::Pulls;\n");
-        let handlers = ("parked/wake.rs", "use crate::state::log;\nimpl<S: Store> Broker<S> {}\n");
+        let handlers = ("parked/wake.rs", "use crate::state::log;\nimpl<S: Store> Broker<S> {\n}\n");
         assert_eq!(run_check(&[state, handlers]), Vec::<String>::new());
         let found = run_check(&[("parked/pulls.rs", "// Broker\nfn wake(broker: &mut Broker) {}\n")]);
         assert!(found.len() == 1 && found[0].contains("pulls.rs:2: a state file names `Broker`"), "{found:?}");

@@ -2,8 +2,8 @@
 
 use core::net::{IpAddr, SocketAddr};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD};
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD, URL_SAFE};
+use base64::{Engine as _, alphabet};
 
 use crate::ids::LogPos;
 use crate::prelude::*;
@@ -100,8 +100,10 @@ pub fn base64(bytes: &[u8]) -> String {
 
 /// Decodes standard or URL-safe Base64, with or without padding. Returns `None` for invalid input.
 pub fn from_base64(text: &str) -> Option<Vec<u8>> {
-    let text = text.trim_end_matches('=');
-    URL_SAFE_NO_PAD.decode(text).or_else(|_| STANDARD_NO_PAD.decode(text)).ok()
+    // Java's decoder ignores the unused bits of the last digit too.
+    const DECODER: GeneralPurpose =
+        GeneralPurpose::new(&alphabet::STANDARD, NO_PAD.with_decode_allow_trailing_bits(true));
+    DECODER.decode(text.trim_end_matches('=').replace('-', "+").replace('_', "/")).ok()
 }
 
 /// Returns Java's `String.hashCode`, computed over UTF-16 code units with 32-bit wrapping. Tag filters compare this

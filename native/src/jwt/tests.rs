@@ -280,7 +280,7 @@ impl KeyServer {
             while let Ok((mut stream, _)) = listener.accept().await {
                 let mut request = [0; 1024];
                 let _ = stream.read(&mut request).await;
-                assert!(String::from_utf8_lossy(&request).contains("accept-encoding: identity"));
+                assert!(String::from_utf8_lossy(&request).to_lowercase().contains("accept-encoding: identity"));
                 shared.requests.fetch_add(1, Ordering::Relaxed);
                 let response = shared.response.lock().expect("lock").clone();
                 let _ = stream.write_all(response.as_bytes()).await;
