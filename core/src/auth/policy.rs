@@ -86,6 +86,7 @@ pub struct Cidr(IpNet);
 impl Cidr {
     /// Parses `ADDRESS/BITS`, or a single address.
     pub fn parse(text: &str) -> Result<Self, Refusal> {
+        let text = text.trim();
         let network = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
         network.map(Self).map_err(|_| {
             invalid(format!(
@@ -96,7 +97,13 @@ impl Cidr {
     }
 
     pub fn contains(self, address: IpAddr) -> bool {
-        self.0.contains(&address)
+        match (self.0, address) {
+            // A dual-stack host shows its IPv4 peers as `::ffff:a.b.c.d`, so people copy that form into rules.
+            (IpNet::V6(network), IpAddr::V4(address)) => {
+                network.prefix_len() >= 96 && network.contains(&address.to_ipv6_mapped())
+            }
+            (network, address) => network.contains(&address),
+        }
     }
 }
 
@@ -394,6 +401,18 @@ mod tests {
 
     fn can_publish(all: &Policies, name: &str) -> Option<bool> {
         all.decide(Resource::topic(name), Actions::PUB, CLIENT_IP, None)
+    }
+
+    #[test]
+    fn a_network_matches_its_addresses_in_either_notation() {
+        let matches = |network: &str| Cidr::parse(network).unwrap().contains([10, 1, 2, 3].into());
+        for network in ["10.1.2.3", " 10.0.0.0/8", "10.9.9.9/8", "0.0.0.0/0", "::ffff:10.1.2.3", "::ffff:10.0.0.0/104"]
+        {
+            assert!(matches(network), "{network}");
+        }
+        for network in ["10.1.2.4", "11.0.0.0/8", "::/0", "::ffff:10.1.2.4"] {
+            assert!(!matches(network), "{network}");
+        }
     }
 
     #[test]
