@@ -3,13 +3,18 @@
 //!
 //! | Claim | Effect |
 //! |---|---|
-//! | The other nodes of a Raft group | The leader decides, and disk usage counts only on a majority (`raft::log_start`) |
+//! | The other nodes of a Raft group | The leader decides, and disk usage counts only on a majority (`replication::raft::log_start`) |
 //! | A delayed, timer or half message | It is carried to the end of the log, or else limits the deletion (`pending`) |
 //! | A topic's retention | Its records are copied out of the segments, unless they yield to a shortage of space (`plan`, `space`, `keep`) |
 //! | An owed message (`limits::owed`) | It is copied too, or else limits the deletion (`owed`, `space`, `scan`) |
 //! | A durable lane | It is renewed first |
 //!
-//! When the disk fills, a run goes through these steps, which `deletion` drives:
+//! A message is *owed* while a group has not finished it, or while its topic has had no reader. *History* is what a topic's
+//! own retention keeps beyond `fileReservedTime`. A *part* is a file of records that were copied out of deleted segments. A
+//! topic's *floor* is the position from which its records survive.
+//!
+//! Above `diskMaxUsedSpaceRatio`, the log proposes its expired segments for deletion. Above `diskSpaceCleanForciblyRatio`, it
+//! proposes the oldest ones whatever their age. A run then goes through these steps, which `deletion` drives:
 //! 1. `owed` finds the oldest owed message of each topic, and `plan` adds what each topic's retention keeps.
 //! 2. `space` decides which of the other records yield. Its header states their order.
 //! 3. `scan` stops the deletion at the first owed message that is not copied, unless a setting lets that message go.
@@ -23,8 +28,8 @@
 //! Invariants (DUR-8, DUR-9, DUR-11):
 //! - An owed message is deleted only if its topic's retention or a setting asks for that.
 //! - History (DUR-13), a held message or a deferred one is deleted early only with `whenLogFull=dropOldest`.
-//! - A replica whose disk is completely full may delete any of them.
-//! - A run that precedes the need for space (`log::headroom`) overrides no group's claim.
+//! - A slave that is short of space may delete history, and any replica whose disk is completely full may delete anything.
+//! - A run that precedes the need for space (`state::log::headroom`) overrides no group's claim.
 //! - The broker that decides to delete a claimed message reports the loss.
 //! - Nothing that ends a claim is refused at the limit: commits, a holding group's dead letters, and deliveries of
 //!   deferred messages.
