@@ -191,7 +191,11 @@ pub fn read(path: &str) -> Result<Vec<u8>, TlsError> {
              (key) or openssl pkcs12 (.pfx or .p12)"
         )));
     }
-    Ok(text_encoding::decode_text(&bytes).into_bytes())
+    let text = text_encoding::decode_text(&bytes);
+    if text.contains("-\0-\0-\0") {
+        return Err(TlsError(format!("cannot read {path}: {}", text_encoding::HAS_ZERO_BYTES)));
+    }
+    Ok(text.into_bytes())
 }
 
 /// Returns the error for a certificate file and a key file that rustls rejects as a pair.

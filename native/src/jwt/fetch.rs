@@ -64,7 +64,10 @@ impl KeyEndpoint {
             .header(ACCEPT_ENCODING, "identity");
         let (response, _) = skylark_tools::net::http::send(stream, request, MAX_BYTES).await?;
         match response.status() {
-            StatusCode::OK => Ok(response.into_body()?.into()),
+            StatusCode::OK => {
+                let limit = |error| format!("{error}; a key set may have {MAX_BYTES} bytes");
+                Ok(response.into_body().map_err(limit)?.into())
+            }
             status if status.is_redirection() => {
                 Err(format!("status {status}; redirects are not followed, so set tokenJwks to the final URL").into())
             }

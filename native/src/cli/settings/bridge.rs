@@ -76,7 +76,7 @@ pub(crate) const SETTINGS: &[Setting<BridgeSettings>] = &[
     setting!("bridge.tlsCa" plain tls.trust = file, format_text(), "PEM file with the CA certificates that verify the remote servers. If unset, the system's root certificates are used."),
     setting!("bridge.tlsCert" plain tls.cert = file, format_text(), "PEM file with a client certificate for mutual TLS."),
     setting!("bridge.tlsKey" plain tls.key = file, format_text(), "PEM file with the private key for bridge.tlsCert."),
-    setting!("bridge.proxy" url proxy = parse_proxy, format_proxy(), "HTTP proxy for the remote cluster, as `http://[USER:PASSWORD@]HOST:PORT`, or `none`. If unset, HTTPS_PROXY, HTTP_PROXY and NO_PROXY apply."),
+    setting!("bridge.proxy" url proxy = parse_proxy, format_proxy(), "HTTP proxy for the remote cluster, as `http://[USER:PASSWORD@]HOST:PORT`, or `none`. If unset, HTTPS_PROXY, HTTP_PROXY and NO_PROXY apply, except to loopback addresses."),
 ];
 
 /// A checked bridge that lacks only its local cluster.

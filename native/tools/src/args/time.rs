@@ -71,6 +71,14 @@ pub fn parse_timestamp(text: &str) -> Result<i64, String> {
         _ if text == "now" => return Ok(now_ms()),
         _ => {}
     }
+    if text.contains('#')
+        && let Ok(name) = std::env::var("TZ")
+        && TimeZone::try_system().is_err()
+    {
+        return Err(format!(
+            "TZ={name:?} is not a known time zone; correct it, or use a time such as 2030-01-31T08:00:00Z"
+        ));
+    }
     parse_datetime(text).ok_or_else(|| {
         format!(
             "invalid time {text:?}; expected a timestamp with a time zone, such as 2030-01-31T08:00:00Z or \

@@ -100,7 +100,11 @@ impl Dialer {
             }
         };
         let dialed = tokio::time::timeout(DIAL_TIMEOUT, Box::pin(dialing)).await;
-        let dialed = dialed.unwrap_or_else(|_| Err(format!("timed out after {} s", DIAL_TIMEOUT.as_secs())));
+        let dialed = dialed.unwrap_or_else(|_| {
+            let proxy = self.proxy.as_ref().filter(|proxy| proxy.applies_to(address));
+            let route = proxy.map(|proxy| format!(" through the proxy {proxy}")).unwrap_or_default();
+            Err(format!("timed out after {} s{route}", DIAL_TIMEOUT.as_secs()))
+        });
         if self.urls.get(index).is_some_and(|(_, url)| url.is_gateway) {
             // Stay with a gateway that works, and otherwise try the next one.
             self.for_brokers.store((index + usize::from(dialed.is_err())) % self.urls.len(), Ordering::Relaxed);
