@@ -197,7 +197,7 @@ pub fn check_topics(cli: Cli<'_>, is_apache: bool) {
 pub fn check_groups(cli: Cli<'_>) {
     cli.create_topic("invoices", 2);
     cli.text("produce invoices 1 2 3 4 5 6 7 8");
-    cli.text("consume invoices --group audit --to earliest --count 8");
+    cli.text("consume invoices --group audit --from earliest --count 8");
     cli.text("produce invoices 9 10 11");
     cli.wait_until("group describe audit", "/lag", 3);
     let group = cli.json("group describe --group audit");
@@ -216,7 +216,7 @@ pub fn check_groups(cli: Cli<'_>) {
     assert_eq!(cli.json("group reset audit --to latest --dry-run")["skipped"], 3);
     assert_eq!(cli.json("group reset audit --to 1h --dry-run")["replayed"], 8);
     assert_eq!(cli.json("group describe audit")["lag"], 3);
-    assert_eq!(cli.json("group reset audit --from earliest --yes")["replayed"], 8);
+    assert_eq!(cli.json("group reset audit --to earliest --yes")["replayed"], 8);
     assert_eq!(cli.json("group describe audit")["lag"], 11);
 
     let mut consumer = cli.command("consume invoices --group audit").spawn().expect("run skylark");
