@@ -14,7 +14,7 @@ import {
 } from "./bridge-support.mjs";
 import { waitFor } from "./support.mjs";
 
-const BRIDGE_FILES = ["/bridge-worker.js", "/bridge.js", "/wasm/bridge.js", "/wasm/bridge.wasm"];
+const BRIDGE_FILES = ["/bridge-worker.js", "/bridge/index.js", "/wasm/bridge.js", "/wasm/bridge.wasm"];
 
 test("messages taken offline reach the center exactly once although the tab is closed twice", async (t) => {
   const { network, openTab, goOnline, count, delivered } = await setUp(t, "closed");

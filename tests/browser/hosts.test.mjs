@@ -359,6 +359,8 @@ async function sampleHeap(t, host) {
 function importsOf(entry, pattern, filter) {
   const files = new Set([entry]);
   for (const file of files) {
+    // The generated bindings import none of the package's modules.
+    if (file.startsWith("wasm/")) continue;
     const code = readFileSync(join(project.path, "node_modules/skylark-mq", file), "utf8");
     for (const [, name] of code.replace(/^ *(\/?\*|\/\/).*/gm, "").matchAll(pattern)) files.add(join(file, "..", name));
   }

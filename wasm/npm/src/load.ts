@@ -56,7 +56,9 @@ export const VITE = '; Vite 5 to 7 may need optimizeDeps: { exclude: ["skylark-m
 /** Where a file of this package lies. `vite dev` of Vite 5 to 7 moves scripts to a folder of its own, without the files beside them. */
 export function inPackage(file: URL): URL {
   // In Next.js, `file.href` is relative to the page, so `new URL` would throw.
-  return file.href.includes("/.vite/deps/") ? new URL(file.href.replace("/.vite/deps/", "/skylark-mq/")) : file;
+  // A script from a subdirectory refers to "../", which is then the parent of "deps".
+  const href = file.href.replace(/\/node_modules\/\.vite\/(deps\/)?/, "/node_modules/skylark-mq/");
+  return href === file.href ? file : new URL(href);
 }
 
 /** Whether a file begins as wasm modules do. Servers like to answer with a page what they do not have. */
