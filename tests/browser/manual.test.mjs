@@ -62,7 +62,7 @@ test("a reader searches, follows the outline and the contents, and copies code",
   await page.waitForFunction(() => scrollY === 0);
   await page.locator("a[rel=next]").click();
   await page.getByRole("heading", { level: 1, name: "Retention" }).waitFor({ state: "detached" });
-  await goTo(page, { place: "manual", item: "docs/operate/gateway" });
+  await goTo(page, { place: "manual", item: "docs/operate/security", section: "browser-access" });
   await sectionIsShown(page, "manual-browser-access");
   await goTo(page, { place: "manual", item: "docs/start/getting-started" });
   const session = page.locator(".manual-code", { hasText: "$ skylark up --dir" }).first();
