@@ -15,6 +15,8 @@ import { AUDIENCE, CONFIG, ISSUER, loadSecrets, provision } from "./setup.mjs";
 
 const TOKEN_SECONDS = 300;
 const PACKAGE = new URL(".", import.meta.resolve("skylark-mq"));
+/** The package's directories whose scripts the page imports. */
+const DIRECTORIES = ["bridge", "outbox", "tab"];
 /** The package's wasm modules that the page needs, with their scripts. */
 const MODULES = /^(client|broker|bridge)\.(js|wasm)$/;
 const TYPES = new Map([
@@ -87,6 +89,7 @@ function loadFiles() {
   };
   add("/", new URL("public/", import.meta.url), /\.(html|css|m?js)$/);
   add("/skylark-mq/", PACKAGE, /\.js$/);
+  for (const name of DIRECTORIES) add(`/skylark-mq/${name}/`, new URL(`${name}/`, PACKAGE), /\.js$/);
   add("/skylark-mq/wasm/", new URL("wasm/", PACKAGE), MODULES);
 
   // The service worker gets the list of files and their hash, so a change of any file makes browsers update their copy.
