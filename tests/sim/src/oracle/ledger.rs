@@ -56,6 +56,8 @@ pub(super) struct Ledger {
     reported: Reports,
     /// The brokers whose slave has replaced its master.
     pub promoted: BTreeSet<usize>,
+    /// The brokers that run on the log of a promoted slave or a restored backup.
+    pub replaced_logs: BTreeSet<usize>,
     /// The part of the log that each node deleted last.
     last_deletions: BTreeMap<usize, Range<u64>>,
     /// The parts of kept records that each node deleted in its last retention run, unless it has reported an exact loss
@@ -148,6 +150,7 @@ impl Oracle {
     /// Records the log `segments` of a promoted slave or a restored backup. If that log had diverged, it has other
     /// records in place of the master's unreplicated ones, so its end does not reveal their loss.
     pub fn on_log_replaced(&mut self, broker: usize, segments: &BTreeMap<String, Vec<u8>>) {
+        self.ledger.replaced_logs.insert(broker);
         let acks = &self.brokers.entry(broker).or_default().acks;
         let bytes_at = |at: u64| {
             segments.iter().find_map(|(name, bytes)| {

@@ -44,8 +44,8 @@ impl Oracle {
                 format!("message {number} at {queue_pos:?} before message {unacked} at {} was consumed", before.offset);
             return Err(("ORD-4", format!("group {group} received {description}")));
         }
-        // A group skips a message that its master has deleted, and can replay it from a promoted slave that kept it.
-        let was_deleted = self.ledger.promoted.contains(&queue.broker)
+        // A group skips a message that its master has deleted, and can replay it from a slave or a backup that kept it.
+        let was_deleted = self.ledger.replaced_logs.contains(&queue.broker)
             && self.ledger.has_report(queue.broker, topic_name(queue.topic), group_name(group))
             && self.seen.get(&queue_pos).is_some_and(|it| self.is_deleted_or_corrupt(queue_pos, it.position));
         let after = delivery_order.range(queue_pos..=queue.at(u64::MAX)).next();
