@@ -342,3 +342,37 @@ fn consumer_returns_to_the_saved_position_after_an_import_or_a_promotion() {
         }
     }
 }
+
+/// Returns a pull and a commit by a consumer that has processed five messages before the restart.
+fn resuming_pull(message: Option<(i64, Unix)>) -> Request<'static> {
+    let last_read = Some(skylark_core::wire::request::LastRead { age_ms: 60_000, message });
+    let sys_flag = pull_flag::SUBSCRIPTION | pull_flag::COMMIT;
+    Request::Pull(PullMessage { sys_flag, commit_offset: 5, last_read, ..pull("T", 5) })
+}
+
+/// Returns a broker that has restarted with `messages` messages, of which group G had finished one.
+fn restarted_with(messages: u64) -> World {
+    let mut world = World::plain();
+    world.send_ok("T", "", b"job");
+    world.request(Request::UpdateOffset { group: "G", queue: QUEUE, offset: 1, last_read: None });
+    world.restart_with_log(messages as _, 0)
+}
+
+#[test]
+fn consumer_whose_last_message_is_missing_returns_to_the_saved_position() {
+    // This test covers guarantee DEL-1.
+    let mut world = restarted_with(4);
+    assert_eq!(world.expect_pull(resuming_pull(Some((4, Unix(i64::MAX))))).next, 1);
+}
+
+#[test]
+fn consumer_that_resumed_before_the_store_check_returns_to_the_saved_position() {
+    // This test covers guarantee DEL-1.
+    let mut world = restarted_with(5);
+    let head = skylark_core::wire::body::catalog::Head { id: "id".into(), ..Default::default() };
+    world.broker.tables.catalog.merge_head(&head);
+    assert_eq!(world.expect_pull(resuming_pull(None)).next, 5);
+    assert_eq!(world.broker.tables.offsets.get("G", "T", 0), Some(5));
+    world.broker.on_restore_detected(world.broker.log.end());
+    assert_eq!(world.expect_pull(Request::Pull(pull("T", 5))).next, 1);
+}

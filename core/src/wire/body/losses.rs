@@ -10,8 +10,8 @@ objects! {
         /// The losses that the deletion in progress causes if the log's start passes their `position`. On a slave, the
         /// deleted history, and the deleted deferred messages, each with its due time in `at`.
         expected: Vec<Loss> = "expected",
-        /// The broker's first start after the last import, in Unix ms, or 0 until that start.
-        imported_at: Option<i64> = "importedAt",
+        /// The broker's first start after the last import or loss of a part of its log, in Unix ms. An import writes 0.
+        restored_at: Option<i64> = "importedAt",
         losses: Vec<Loss> = "losses",
         /// The broker's first start after the last promotion or loss of a part of its log, in Unix ms.
         rolled_back_at: Option<i64> = "rolledBackAt",

@@ -13,8 +13,6 @@ use skylark_store::Store;
 
 use super::local::LocalView;
 use crate::Broker;
-use crate::limits::losses::list::Losses;
-use crate::messaging::consume::restart::Restart;
 use crate::state::catalog::CatalogState;
 use crate::state::log::Log;
 use crate::state::namesrv_links::NamesrvLinks;
@@ -31,9 +29,6 @@ pub(super) struct CatalogContext<'a, S: Store> {
     pub writer: &'a mut TableWriter,
     pub links: &'a mut NamesrvLinks,
     pub replication: &'a mut Replication,
-    /// A store that lacks messages changes these two.
-    pub losses: &'a mut Losses,
-    pub restart: &'a mut Option<Restart>,
     pub out: &'a mut VecDeque<Output<S::LogSlice>>,
     pub config: &'a BrokerConfig,
     pub settings: &'a RuntimeSettings,
@@ -56,8 +51,6 @@ impl<S: Store> Broker<S> {
             writer: &mut self.writer,
             links: &mut self.links,
             replication: &mut self.replication,
-            losses: &mut self.losses,
-            restart: &mut self.restart,
             out: &mut self.out,
             config: &self.config,
             settings: &self.settings,

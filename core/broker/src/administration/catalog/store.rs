@@ -14,7 +14,6 @@ use skylark_store::{Store, Table};
 
 use super::context::CatalogContext;
 use crate::Broker;
-use crate::messaging::consume::restart::Restart;
 use crate::state::catalog::StoreState;
 use crate::state::catalog::identity::{Baseline, conflict, replica_conflict};
 
@@ -106,11 +105,12 @@ impl<S: Store> CatalogContext<'_, S> {
         self.catalog.is_store_refused
     }
 
-    /// Compares the store with the marks of earlier masters, and gives it an ID.
-    pub(super) fn check_store(&mut self, at: usize, response: &SyncResponse) {
+    /// Compares the store with the marks of earlier masters, and gives it an ID. Returns the end of its log if that
+    /// lacks messages.
+    pub(super) fn check_store(&mut self, at: usize, response: &SyncResponse) -> Option<LogPos> {
         let link = &self.catalog.links[at];
         if !link.is_registered || !link.is_settled || self.is_raft_follower {
-            return;
+            return None;
         }
         let mut marks: Vec<_> = response.store.clone().into_iter().chain(self.local().recorded_mark()).collect();
         if self.is_slave {
@@ -120,14 +120,15 @@ impl<S: Store> CatalogContext<'_, S> {
                 self.tables.holder.name.clone_from(&self.config.name);
                 self.set_store_id(mark.id.clone(), mark.start);
             }
-            return;
+            return None;
         }
         // A store that runs under another name was renamed, and is not lost.
         let is_renamed = |id: &str| response.masters.iter().any(|(name, it)| it == id && *name != self.config.name);
         marks.retain(|mark| mark.started_at != self.statistics.started.wall.0 && !is_renamed(&mark.id));
         let state = &mut self.catalog.store;
-        if let Some(mark) = marks.iter().find(|mark| !state.has_lost && state.baseline.lacks(mark)) {
-            let end = state.baseline.end;
+        let end = state.baseline.end;
+        let missed = marks.iter().find(|mark| !state.has_lost && state.baseline.lacks(mark)).cloned();
+        if let Some(mark) = &missed {
             let ranges = if end < mark.end {
                 format!("its log had reached physical offset {}, but ended at {end}", mark.end)
             } else {
@@ -137,8 +138,6 @@ impl<S: Store> CatalogContext<'_, S> {
             state.has_lost = true;
             state.loss = Some(loss);
             state.mark = None;
-            *self.restart = Some(Restart::after_loss(self.statistics.started, LogPos(end)));
-            self.losses.table.rolled_back_at = Some(self.statistics.started.wall.0);
             // The entries with which a Raft group starts are no messages.
             let start = if self.stored_count() == 0 { self.log.end().0 } else { end };
             self.set_store_id(self.random_id("store ID"), start);
@@ -149,6 +148,7 @@ impl<S: Store> CatalogContext<'_, S> {
         }
         let link = &mut self.catalog.links[at];
         link.is_due |= !core::mem::replace(&mut link.is_store_checked, true);
+        missed.map(|_| LogPos(end))
     }
 
     fn set_store_id(&mut self, id: String, start: u64) {

@@ -150,7 +150,9 @@ impl<S: Store> Broker<S> {
         if let Some(registered) = response.registered.as_ref().filter(|_| self.local().is_current_master()) {
             self.follow_rename(registered);
         }
-        self.catalog_context().check_store(at, &response);
+        if let Some(log_end) = self.catalog_context().check_store(at, &response) {
+            self.on_restore_detected(log_end);
+        }
         if self.local().is_catalog_owner() {
             if !was_owner {
                 self.catalog.wake_links();

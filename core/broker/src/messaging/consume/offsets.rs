@@ -299,6 +299,7 @@ impl<S: Store> Broker<S> {
         // Consumers commit their progress one-way, whereas a tool that sets an offset waits for the response.
         let check = self
             .position_check(group, &source, offset, last_read, true, || call.oneway && self.may_be_push_group(group));
+        self.record_resume(group, &source, &check);
         self.commit_if_valid(call, group, source, check, call.oneway || last_read.is_some())
     }
 

@@ -68,6 +68,7 @@ impl<S: Store> Broker<S> {
         }
         let is_push = || self.is_push_group(pull.group) == Some(true);
         let check = self.position_check(pull.group, &held.source, pull.offset, pull.last_read, commit, is_push);
+        self.record_resume(pull.group, &held.source, &check);
         self.pull_if_valid(now, held, topic, commit.then_some(pull.commit_offset), check)
     }
 

@@ -7,9 +7,12 @@
 //! - A push consumer in clustering mode cannot seek. If its group's first pull or periodic commit in a queue is beyond the
 //!   committed offset, the consumer has kept that position.
 //!
-//! A restore or a promotion also forgets the latest pops. A member that pulls may have started after those messages, so it
-//! moves back to its group's saved position (DEL-1). After an import, every member does, because the archive can also lack
-//! its retries. `losses.json` has the times of these events, so that a further restart does not forget them.
+//! A restore can also lack the retries of messages that it has. Every consumer with a position from before it therefore
+//! returns to its group's saved position (DEL-1). The broker learns of a restore from the import, from the catalog's store
+//! mark, or from a consumer whose last message is missing.
+//!
+//! A promotion forgets only the latest pops, so it moves back only the members of a group that pops.
+//! `losses.json` has the times of both events, so that a further restart does not forget them.
 
 use core::ops::Range;
 
@@ -17,7 +20,7 @@ use super::offsets::Probes;
 use crate::Broker;
 use crate::state::source::Source;
 use skylark_core::ids::LogPos;
-use skylark_core::ordered::OrdSet;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::time::{Now, Unix};
@@ -25,7 +28,7 @@ use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, READER_GROUP};
 use skylark_core::wire::request::{Boundary, LastRead};
 use skylark_store::consume_queue::TopicKey;
 use skylark_store::consume_queue::checksums::hash_topic;
-use skylark_store::{CacheMiss, Store};
+use skylark_store::{CacheMiss, Store, Table};
 
 /// Time after a restart by which every running consumer has sent a heartbeat, in ms.
 const REJOIN_MS: u64 = 60_000;
@@ -39,15 +42,13 @@ pub struct Restart {
     has_lost: bool,
     /// The queues in which a group has had a valid position since the restart, each with a hash of the group's name.
     verified: OrdSet<(TopicKey, u32, u64)>,
+    /// The saved offsets of the groups that resumed from an earlier position before the catalog had checked the store.
+    resumed: OrdMap<(String, TopicKey, u32), i64>,
 }
 
 impl Restart {
     pub const fn new(at: Now, log_end: LogPos) -> Self {
-        Self { at, log_end, has_lost: false, verified: OrdSet::new() }
-    }
-
-    pub fn after_loss(at: Now, log_end: LogPos) -> Self {
-        Self { has_lost: true, ..Self::new(at, log_end) }
+        Self { at, log_end, has_lost: false, verified: OrdSet::new(), resumed: OrdMap::new() }
     }
 
     /// Uses both clocks, because the monotonic one stops while the host is suspended.
@@ -69,7 +70,9 @@ pub(super) struct PositionCheck {
     unverified: Range<u64>,
     /// The offsets to search for the restart if the consumer's last message is gone.
     before_last: Range<u64>,
-    /// The first offset that may belong to a forgotten pop.
+    /// The offset to which a restore returns the consumer. `None` unless it commits a position from before the restart.
+    after_restore: Option<i64>,
+    /// The first offset that may belong to a forgotten pop or retry.
     forgotten: Option<i64>,
     probes: Probes,
 }
@@ -96,7 +99,8 @@ impl<S: Store> Broker<S> {
         let unverified = start.unwrap_or(end).min(end)..end;
         let age_ms = last_read.map_or(0, |last| last.age_ms as i64);
         let needs_previous = last_read.is_some() && last.is_none();
-        let forgotten = start.and_then(|_| self.first_forgotten(group, source, last_read, commits));
+        let after_restore = start.filter(|_| commits).and_then(|_| self.position_after_restore(group, source));
+        let forgotten = start.and_then(|_| self.first_forgotten(group, source, last_read, after_restore));
         PositionCheck {
             offset,
             needs_previous,
@@ -104,14 +108,29 @@ impl<S: Store> Broker<S> {
             age_ms,
             unverified,
             before_last,
+            after_restore,
             forgotten,
             probes: Probes::new(),
         }
     }
 
+    /// Returns a group's saved position, or the first message. A bridge has its position at the destination instead.
+    fn position_after_restore(&self, group: &str, source: &Source) -> Option<i64> {
+        let Source::Queue(key, id) = *source else { return None };
+        let saved = self.tables.offsets.pull_start(group, self.log.queues().topic_name(key), id);
+        let first = self.log.queues().bounds(key, id).min as i64;
+        (!group.starts_with(BRIDGE_GROUP_PREFIX)).then(|| saved.unwrap_or(0).max(first))
+    }
+
     /// Returns the offset from which a restore or a promotion may have forgotten a group's pops or retries, for a position
     /// from before the broker's start.
-    fn first_forgotten(&self, group: &str, source: &Source, last_read: Option<LastRead>, commits: bool) -> Option<i64> {
+    fn first_forgotten(
+        &self,
+        group: &str,
+        source: &Source,
+        last_read: Option<LastRead>,
+        after_restore: Option<i64>,
+    ) -> Option<i64> {
         let Source::Queue(key, id) = source else { return None };
         let topic = self.log.queues().topic_name(*key);
         let has_pops = self.tables.topics.get(&self.pop_retry_topic(group, topic)).is_some();
@@ -120,12 +139,42 @@ impl<S: Store> Broker<S> {
             at == self.statistics.started.wall.0
                 || last_read.map_or(has_pops, |last| last.age_ms as i64 > self.now.wall.0.saturating_sub(at))
         };
-        let saved = self.tables.offsets.pull_start(group, topic, *id);
         let table = &self.losses.table;
-        if commits && !group.starts_with(BRIDGE_GROUP_PREFIX) && table.imported_at.is_some_and(is_before) {
-            return saved.max(Some(self.log.queues().bounds(*key, *id).min as i64));
+        if after_restore.is_some() && table.restored_at.is_some_and(is_before) {
+            return after_restore;
         }
+        let saved = self.tables.offsets.pull_start(group, topic, *id);
         saved.filter(|_| has_pops && table.rolled_back_at.is_some_and(is_before))
+    }
+
+    /// Remembers a group's saved offset before a position from before the restart replaces it.
+    pub(super) fn record_resume(&mut self, group: &str, source: &Source, check: &PositionCheck) {
+        let is_unchecked = self.tables.catalog.exists() && self.catalog.store.mark.is_none();
+        if let (Source::Queue(key, id), Some(restart)) = (source, &mut self.restart)
+            && check.after_restore.is_some()
+            && is_unchecked
+            && restart.resumed.len() < self.config.max_offsets
+        {
+            let saved = self.tables.offsets.get(group, self.log.queues().topic_name(*key), *id);
+            restart.resumed.entry((group.into(), *key, *id)).or_insert(saved.unwrap_or(0));
+        }
+    }
+
+    /// Handles the catalog's finding that the log had been longer than `log_end`, at which this broker opened it.
+    pub(crate) fn on_restore_detected(&mut self, log_end: LogPos) {
+        let started = self.statistics.started;
+        let before = self.restart.replace(Restart { has_lost: true, ..Restart::new(started, log_end) });
+        self.losses.table.restored_at = Some(started.wall.0);
+        self.losses.table.rolled_back_at = Some(started.wall.0);
+        self.writer.mark_changed(Table::Losses);
+        for ((group, key, id), saved) in before.into_iter().flat_map(|restart| restart.resumed) {
+            let topic = self.log.queues().topic_name(key);
+            let saved = saved.max(self.log.queues().bounds(key, id).min as i64);
+            if let Some(current) = self.tables.offsets.get(&group, topic, id) {
+                let reset = self.tables.offsets.reset(self.config.max_offsets, &group, topic, id, saved.min(current));
+                debug_assert!(reset.is_ok(), "the reset adds no offset");
+            }
+        }
     }
 
     /// Returns the store time of the visible message that precedes `offset`.
@@ -180,7 +229,8 @@ impl<S: Store> Broker<S> {
             Source::Queue(topic, id) => self.log.offset_at((*topic, *id), newer, Boundary::Lower, &mut check.probes)?,
             Source::Light(name) => self.search_light(name, newer, Boundary::Lower)? as i64,
         };
-        Ok(Some(first_newer.min(check.before_last.start as i64).min(since_restart.unwrap_or(last))))
+        let reused = first_newer.min(check.before_last.start as i64).min(since_restart.unwrap_or(last));
+        Ok(Some(reused.min(check.after_restore.unwrap_or(reused))))
     }
 
     /// Returns the store time in the record of a lite message. Its entry has a later one if the record's time is out of
