@@ -162,8 +162,9 @@ impl Invocation {
         let wrapped = Request::Catalog(CatalogRequest::Change { frame: Body(&frame) });
         let before = self.catalog_status(address, "", None).await?.stamp.version;
         match self.send_change(address, if let Request::Catalog(_) = request { request } else { &wrapped }).await {
-            Err(CommandError::Refused(code, text)) => Err(CommandError::Refused(
+            Err(CommandError::Refused(code, reason, text)) => Err(CommandError::Refused(
                 code,
+                reason,
                 text.replacen(request_name(wrapped.code()), request_name(request.code()), 1),
             )),
             Err(error) => Err(error),

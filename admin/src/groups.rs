@@ -98,7 +98,7 @@ pub(super) async fn config(cmd: &Invocation) -> Result<CommandOutput, CommandErr
         // A broker creates a missing group when its config is requested by name. To avoid that, search the list of all
         // groups, unless the user lacks permission to read the list.
         let config = match cmd.group_configs(&address).await {
-            Err(CommandError::Refused(Code::NO_PERMISSION, _)) => {
+            Err(CommandError::Refused(Code::NO_PERMISSION, ..)) => {
                 Some(cmd.request(&address, &Request::Group(Group::Config { group })).await?.json()?)
             }
             groups => {

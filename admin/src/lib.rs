@@ -32,6 +32,7 @@ use std::rc::Rc;
 use std::str::FromStr;
 
 use serde_json::{Map, Value, json};
+use skylark_core::wire::reason::Reason;
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::wire::WireError;
 use skylark_core::wire::codes::Code;
@@ -52,14 +53,30 @@ pub enum CommandError {
     Usage(String),
     /// The command was valid but could not be completed.
     Failed(String),
-    /// A server refused a request with this response code.
-    Refused(Code, String),
+    /// A server refused a request with this response code and reason.
+    Refused(Code, Option<Reason>, String),
+}
+
+impl CommandError {
+    /// Returns the cause of a server's refusal.
+    pub fn reason(&self) -> Option<Reason> {
+        if let Self::Refused(_, reason, _) = self { *reason } else { None }
+    }
+
+    /// Replaces the message. A refusal keeps its code and reason, and any other error becomes a failure.
+    #[must_use]
+    pub fn reworded(&self, message: String) -> Self {
+        match self {
+            Self::Refused(code, reason, _) => Self::Refused(*code, *reason, message),
+            Self::Usage(_) | Self::Failed(_) => Self::Failed(message),
+        }
+    }
 }
 
 impl fmt::Display for CommandError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Usage(message) | Self::Failed(message) | Self::Refused(_, message) => f.write_str(message),
+            Self::Usage(message) | Self::Failed(message) | Self::Refused(.., message) => f.write_str(message),
         }
     }
 }
@@ -295,7 +312,7 @@ impl Invocation {
         for address in &self.namesrvs {
             match self.request_raw(address, request).await {
                 Ok(busy) if busy.code == Code::SYSTEM_BUSY => {
-                    last_error = CommandError::Refused(busy.code, busy.error_message);
+                    last_error = CommandError::Refused(busy.code, busy.reason, busy.error_message);
                 }
                 Ok(response) => return response.into_result(),
                 Err(error) => last_error = error,

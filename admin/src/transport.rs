@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
+use skylark_core::wire::reason::Reason;
 use skylark_core::ids::{ConnId, RequestId};
 use skylark_core::session::{Incoming, Session};
 use skylark_core::wire::codes::{Code, REQUESTS, VERSION_MAPPINGS};
@@ -66,6 +67,7 @@ pub struct AdminResponse {
     /// The command's result, if the response carries it in a header field such as `offset`. `FIELDS` lists the header
     /// fields that can hold a result.
     pub field: Option<String>,
+    pub reason: Option<Reason>,
     pub(crate) error_message: String,
     /// Whether the server runs Apache RocketMQ 4.
     is_version_4: bool,
@@ -74,7 +76,7 @@ pub struct AdminResponse {
 impl AdminResponse {
     /// Returns the response if its code is `SUCCESS`, and an error otherwise.
     pub fn into_result(self) -> Result<Self, CommandError> {
-        if self.code == Code::SUCCESS { Ok(self) } else { Err(CommandError::Refused(self.code, self.error_message)) }
+        if self.code == Code::SUCCESS { Ok(self) } else { Err(CommandError::Refused(self.code, self.reason, self.error_message)) }
     }
 
     /// Returns the number in the result's header field.
@@ -135,7 +137,7 @@ impl crate::Invocation {
             let code = Code::REQUEST_CODE_NOT_SUPPORTED;
             let error_message =
                 format!("{address} runs Apache RocketMQ 4, which lacks {}", request_name(request.code()));
-            return Ok(AdminResponse { code, body: Vec::new(), field: None, error_message, is_version_4: true });
+            return Ok(AdminResponse { code, body: Vec::new(), field: None, reason: None, error_message, is_version_4: true });
         }
         send(request).await
     }
@@ -161,6 +163,7 @@ async fn try_request(
         is_version_4: (1..VERSION_MAPPINGS).contains(&response.version),
         body: response.body.to_vec(),
         field: FIELDS.iter().find_map(|name| response.field(name)).map(ToOwned::to_owned),
+        reason: response.reason(),
         error_message: format!("{address} refused {name}: {} ({})", response.remark, response.code.name()),
     })
 }

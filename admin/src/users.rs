@@ -4,6 +4,7 @@
 //! as done, so that an incomplete command can be repeated. A query goes to the masters.
 
 use serde_json::{Value, json};
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::request::{Auth, Body, Request};
 use skylark_core::wire::sign::Credentials;
 
@@ -120,20 +121,19 @@ pub(crate) async fn cluster_with_user(cmd: &Invocation, fan_out: &FanOut, name: 
     None
 }
 
-/// Sends the requests of one change to one server. Refusals are recognized by Apache's wording, which Skylark shares.
+/// Sends the requests of one change to one server.
 async fn apply(cmd: &Invocation, fan_out: &FanOut, address: &str, requests: &[Auth<'_>]) -> UserChange {
     for request in requests {
         let Err(error) = fan_out.send(cmd, address, &Request::Auth(*request)).await else { continue };
-        let has_remark = |remark: &str| error.to_string().contains(remark);
-        return match request {
+        return match (request, error.reason()) {
             _ if cmd.get("brokerAddr").is_some() => UserChange::Failed(error),
-            Auth::CreateUser { name, .. } if has_remark("The user is existed") => {
+            (Auth::CreateUser { name, .. }, Some(Reason::UserExists)) => {
                 compare_user(cmd, address, name, error).await.unwrap_or_else(UserChange::Failed)
             }
             // A caller who may not list users cannot tell beforehand whether a NameServer has its own.
-            Auth::DisconnectSubject { .. } if has_remark("authentication is disabled on this") => UserChange::Done,
-            Auth::DeleteAcl { .. } if has_remark("The acl is not exist") => UserChange::Done,
-            Auth::DeleteAcl { .. } | Auth::DisconnectSubject { .. } if has_remark("The user is not exist") => {
+            (Auth::DisconnectSubject { .. }, Some(Reason::AuthenticationDisabled))
+            | (Auth::DeleteAcl { .. }, Some(Reason::AclNotFound)) => UserChange::Done,
+            (Auth::DeleteAcl { .. } | Auth::DisconnectSubject { .. }, Some(Reason::UserNotFound)) => {
                 UserChange::Unneeded(error)
             }
             _ => UserChange::Failed(error),
@@ -164,7 +164,7 @@ async fn compare_user(
     let credentials = Credentials::new(name, cmd.require("password")?);
     Ok(match send_request(&transport, address, &request, Some(&credentials)).await?.into_result() {
         // A server checks permissions only after it has accepted the signature.
-        Err(error) if !error.to_string().contains("has no permission") => UserChange::Conflict(refusal),
+        Err(error) if error.reason() != Some(Reason::NotPermitted) => UserChange::Conflict(refusal),
         _ => UserChange::Done,
     })
 }

@@ -55,7 +55,7 @@ impl Admin {
         })?;
         let _pending = PendingCall { shared, id };
         let closed_error =
-            || ClientError { kind: ErrorKind::Closed, message: "the client closed before the response arrived".into() };
+            || ClientError::new(ErrorKind::Closed, "the client closed before the response arrived");
         extract(outcome.await.map_err(|_| closed_error())??).ok_or_else(closed_error)
     }
 

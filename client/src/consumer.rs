@@ -196,18 +196,18 @@ impl ConsumerBuilder {
     pub fn start(mut self) -> Result<Consumer, ClientError> {
         if self.options.allocation == Allocation::Own && self.allocator.is_none() {
             let message = "the consumer uses Allocation::Own (custom queue allocation) but has no allocation function; pass one to allocate()".to_owned();
-            return Err(ClientError { kind: ErrorKind::Usage, message });
+            return Err(ClientError::new(ErrorKind::Usage, message));
         }
         match &mut self.source {
             Source::Lite { offset, .. } if self.options.broadcast => *offset = self.offset,
             Source::Lite { .. } => {
                 let message = "lite() needs a consumer from Client::reader; in a group, use lite_topics()".to_owned();
-                return Err(ClientError { kind: ErrorKind::Usage, message });
+                return Err(ClientError::new(ErrorKind::Usage, message));
             }
             _ if self.offset.is_some() => {
                 let message =
                     "from_cursor() or from_offset() needs lite(); in other queues, use Consumer::seek".to_owned();
-                return Err(ClientError { kind: ErrorKind::Usage, message });
+                return Err(ClientError::new(ErrorKind::Usage, message));
             }
             _ => {}
         }

@@ -90,7 +90,7 @@ impl Delivery {
     pub async fn reply(&self, body: impl Into<Vec<u8>>) -> Result<SendResult, ClientError> {
         let Some((reply, queue)) = self.0.message.answer(body) else {
             let message = "cannot reply: the message was not sent as a request (with Producer::request), so no producer is waiting for a reply".to_owned();
-            return Err(ClientError { kind: ErrorKind::Usage, message });
+            return Err(ClientError::new(ErrorKind::Usage, message));
         };
         let options = SendOptions { queue: Some(queue), ..SendOptions::default() };
         Producer::new(self.0.handle.clone(), REPLY_GROUP)?.send_with(reply, &options).await

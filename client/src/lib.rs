@@ -67,6 +67,7 @@ pub use skylark_core::time::Unix;
 pub use skylark_core::wire::WireError;
 pub use skylark_core::wire::body::{BrokerData, ClusterInfo, QueueData, TopicRoute};
 pub use skylark_core::wire::codes::Code;
+pub use skylark_core::wire::reason::Reason;
 pub use skylark_core::wire::sign::{Credentials, Secret};
 pub use skylark_core::wire::types::TopicConfig;
 pub use tls::{Connector, TlsError};
@@ -161,7 +162,7 @@ impl Client {
     ) -> Result<Self, ClientError> {
         if config.credentials.is_some() {
             let message = "a client cannot use both credentials and a token; remove one of them".to_owned();
-            return Err(ClientError { kind: ErrorKind::Usage, message });
+            return Err(ClientError::new(ErrorKind::Usage, message));
         }
         let client = Self { handle: Arc::new(Handle::start(config, tls, Some(tokens))?) };
         client.admin().call(AdminRequest::Connect, |_| Some(())).await?;

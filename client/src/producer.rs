@@ -122,7 +122,7 @@ impl Producer {
         if queues.is_empty() {
             let reason =
                 format!("topic '{}' has a broker that is down, whose queues are unknown; start it", message.topic);
-            return Err(ClientError { kind: ErrorKind::NoRoute, message: reason });
+            return Err(ClientError::new(ErrorKind::NoRoute, reason));
         }
         let options = SendOptions { queue: Some(choose(&queues).clone()), ..SendOptions::default() };
         Ok(self.send_one(accepted, message, &options).await?.0)
@@ -273,7 +273,7 @@ impl Producer {
         };
         let timeout_error = |_| {
             let message = format!("no reply within {ms} ms; check that a consumer of the request's topic is running");
-            ClientError { kind: ErrorKind::Timeout, message }
+            ClientError::new(ErrorKind::Timeout, message)
         };
         tokio::time::timeout(timeout, round_trip).await.map_err(timeout_error)?
     }
@@ -414,5 +414,5 @@ impl Drop for Transaction {
 }
 
 fn closed_error() -> ClientError {
-    ClientError { kind: ErrorKind::Closed, message: "the client closed before the send completed".to_owned() }
+    ClientError::new(ErrorKind::Closed, "the client closed before the send completed")
 }

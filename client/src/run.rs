@@ -116,7 +116,7 @@ impl RunOptions {
     pub(crate) fn check(&self) -> Result<(), ClientError> {
         if self.concurrency == 0 || self.time_limit == Some(Duration::ZERO) {
             let message = "invalid run options: the concurrency and the time limit must be greater than zero".into();
-            return Err(ClientError { kind: ErrorKind::Usage, message });
+            return Err(ClientError::new(ErrorKind::Usage, message));
         }
         Ok(())
     }

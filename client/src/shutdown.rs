@@ -138,5 +138,5 @@ impl Drop for AcceptedSend<'_> {
 }
 
 pub(crate) fn closed_error() -> ClientError {
-    ClientError { kind: ErrorKind::Closed, message: "the client is closed; create a new one".to_owned() }
+    ClientError::new(ErrorKind::Closed, "the client is closed; create a new one")
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use js_sys::{Promise, Reflect};
 use serde::Deserialize;
+use skylark_core::wire::reason::Reason;
 use skylark_core::auth::{
     AccessControl, AuthConfig, Claims, Subject, Token, TokenConfig, TokenSecret, Users, required_claims,
     subject_claims, tokens_disabled,
@@ -70,7 +71,7 @@ impl Access {
 
     /// Verifies a token's signature and claims, and checks that it is not revoked.
     pub(crate) async fn verify_token(&self, jwt: &str) -> Result<Token, Refusal> {
-        self.check_token(jwt).await.map_err(|refusal| self.refusal(refusal.code, &refusal.remark))
+        self.check_token(jwt).await.map_err(|refusal| Refusal { reason: refusal.reason, ..self.refusal(refusal.code, &refusal.remark) })
     }
 
     async fn check_token(&self, jwt: &str) -> Result<Token, Refusal> {
@@ -79,7 +80,8 @@ impl Access {
         let failed = |error| Refusal::new(Code::SYSTEM_ERROR, format!("token refused: {}", error_message(&error)));
         let result = JsFuture::from(verifier.verify(jwt)).await.map_err(failed)?;
         if let Some(reason) = result.as_string() {
-            return Err(refused(reason));
+            // The verifier supplies only text.
+            return Err(Refusal { reason: Reason::from_text(&reason), ..refused(reason) });
         }
         let payload = Reflect::get(&result, &"claims".into()).map_err(failed)?.as_string().unwrap_or_default();
         let now = Unix(js_sys::Date::now() as i64);

@@ -3,6 +3,7 @@
 //! The TypeScript declarations are in `wasm/npm/src/wasm/admin.d.ts`. Arguments and results are small, so they are
 //! passed as text.
 
+use skylark_core::wire::reason::Reason;
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
@@ -78,8 +79,9 @@ pub async fn run(
 
 pub(crate) fn error_json(error: &CommandError) -> Value {
     match error {
-        CommandError::Refused(code, message) => {
-            json!({ "failure": message, "refusal": { "code": code.0, "codeName": code.name() } })
+        CommandError::Refused(code, reason, message) => {
+            let reason = reason.map(Reason::name);
+            json!({ "failure": message, "refusal": { "code": code.0, "codeName": code.name(), "reason": reason } })
         }
         _ => json!({ "failure": error.to_string(), "usage": matches!(error, CommandError::Usage(_)) }),
     }

@@ -19,24 +19,29 @@ pub(crate) struct ErrorInfo<'a> {
     pub(crate) code_name: &'a str,
     pub(crate) message: &'a str,
     pub(crate) retryable: bool,
+    pub(crate) reason: Option<&'static str>,
+    /// The broker that has the message of a failed send.
+    pub(crate) stored_on: Option<&'a str>,
 }
 
 impl ErrorInfo<'_> {
     /// Returns a JavaScript error object for invalid use of the API.
     pub(crate) fn usage(message: &str) -> JsValue {
-        ErrorInfo { kind: "usage", code: -1, code_name: "USAGE", message, retryable: false }.to_js()
+        ErrorInfo { kind: "usage", code: -1, code_name: "USAGE", message, retryable: false, reason: None, stored_on: None }.to_js()
     }
 
     /// Creates the JavaScript object. The properties are set without `serde_wasm_bindgen`, which would make the client's module 3 KB larger.
     pub(crate) fn to_js(&self) -> JsValue {
         let object = js_sys::Object::new();
-        let ErrorInfo { kind, code, code_name, message, retryable } = *self;
+        let ErrorInfo { kind, code, code_name, message, retryable, reason, stored_on } = *self;
         for (name, value) in [
             ("kind", kind.into()),
             ("code", code.into()),
             ("codeName", code_name.into()),
             ("message", message.into()),
             ("retryable", retryable.into()),
+            ("reason", reason.into()),
+            ("storedOn", stored_on.into()),
         ] {
             // Setting a property of a new plain object cannot fail, so the result is ignored.
             let _ = js_sys::Reflect::set(&object, &JsValue::from(name), &value);

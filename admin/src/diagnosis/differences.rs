@@ -111,7 +111,7 @@ fn not_compared(cluster: &str, comparison: &Comparison, object: ObjectKind) -> O
     let servers: Vec<_> = failures().map(|failure| failure.server.clone()).collect();
     let message = format!("the {}s of {} are unknown, and may differ: {error}", object.name(), abbreviate(&servers));
     let remedy = match error {
-        Refused(Code::NO_PERMISSION, _) => {
+        Refused(Code::NO_PERMISSION, ..) => {
             "run the command as a user with the Get permission on the cluster on every server"
         }
         _ => "repeat the command with a longer --timeout",

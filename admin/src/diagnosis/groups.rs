@@ -41,7 +41,7 @@ pub(super) fn check(survey: &Survey, problems: &mut Vec<Problem>) {
         let problem = |remedy| Problem::degraded("groups-unchecked", server, message, remedy);
         // The health needs only the Get permission on the cluster.
         problems.push(match error {
-            CommandError::Refused(Code::NO_PERMISSION, _) => {
+            CommandError::Refused(Code::NO_PERMISSION, ..) => {
                 problem("ask an administrator to run: skylark user grant USER --console").into_warning()
             }
             CommandError::Refused(..) => problem("read the broker's log").into_warning(),

@@ -81,14 +81,14 @@ impl RaftGroup {
             let own_lag = node.and_then(|(broker, _)| lag_bytes(set, broker));
             member.lag_bytes = own_lag.or(member.lag_bytes);
         }
-        let unready_reason = |member: &RaftPeer| {
-            let (_, details) = set.responding().find(|(_, details)| member_id(details).as_ref() == Some(&member.id))?;
-            details.unready_reason.as_deref()
+        let details_of = |member: &RaftPeer| {
+            set.responding().map(|(_, details)| details).find(|details| member_id(details).as_ref() == Some(&member.id))
         };
+        let unready_reason = |member: &RaftPeer| details_of(member)?.unready_reason.as_deref();
         // A follower can know before its leader does that it is cut off.
         if members.iter().any(|member| member.state == "leader") {
             for member in members.iter_mut().filter(|member| member.state == "follower") {
-                if unready_reason(member).is_some_and(|reason| reason.contains("no Raft leader")) {
+                if details_of(member).is_some_and(Details::lacks_leader) {
                     member.state = "unreachable".into();
                 }
             }
@@ -172,7 +172,7 @@ impl RaftGroup {
 
 /// Returns whether a node is ready, or would be if it had a leader.
 fn seems_healthy(details: &Details) -> bool {
-    details.unready_reason.as_ref().is_none_or(|reason| reason.contains("no Raft leader"))
+    details.unready_reason.is_none() || details.lacks_leader()
 }
 
 const QUORUM_REMEDY: &str = "start a majority of its members";
@@ -183,7 +183,7 @@ pub fn member_id(details: &Details) -> Option<String> {
 }
 
 fn is_unchecked(broker: &SurveyedBroker) -> bool {
-    matches!(broker.details, Err(ProbeFailure::Denied(_) | ProbeFailure::Invalid(_)))
+    matches!(broker.details, Err(ProbeFailure::Denied(..) | ProbeFailure::Invalid(_)))
 }
 
 /// Returns the lag in bytes at which a replica counts as out of sync.

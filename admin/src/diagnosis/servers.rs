@@ -63,16 +63,17 @@ pub(super) fn check_namesrvs(namesrvs: &[Namesrv], problems: &mut Vec<Problem>) 
 /// Returns the problem for a running server that did not report its state.
 fn unchecked(server: &str, address: &str, failure: &ProbeFailure) -> Problem {
     let remedy = match failure {
-        ProbeFailure::Denied(reason) if reason.to_ascii_lowercase().contains("certificate") => {
+        ProbeFailure::Denied(Some(reason), _) if reason.is_certificate_failure() => {
             "check --tls-ca, --tls-cert and --tls-key, and that the server's certificate is valid for this address"
         }
-        ProbeFailure::Denied(_) => {
+        ProbeFailure::Denied(..) => {
             "set ROCKETMQ_ACCESS_KEY and ROCKETMQ_SECRET_KEY to a user with the Get permission on the cluster"
         }
         _ => "check that the address belongs to this kind of server, and read the server's log",
     };
     let message = format!("cannot check {server}: {}", failure.reason());
-    Problem::degraded("unchecked", address, message, remedy).with_health(Health::Unknown)
+    let problem = Problem::degraded("unchecked", address, message, remedy).with_health(Health::Unknown);
+    if let ProbeFailure::Denied(Some(reason), _) = failure { problem.with("reason", reason.name()) } else { problem }
 }
 
 pub(super) fn check_clusters(survey: &Survey, problems: &mut Vec<Problem>) {
@@ -150,7 +151,7 @@ pub(super) fn check_broker(set: &ReplicaSet, broker: &SurveyedBroker, problems: 
         Err(failure) => return problems.push(unchecked(&server, address, failure)),
     };
     // Every node of a Raft group without a leader is unready, and the group's problem already explains that.
-    if let Some(reason) = details.unready_reason.as_ref().filter(|reason| !reason.contains("no Raft leader")) {
+    if let Some(reason) = details.unready_reason.as_ref().filter(|_| !details.lacks_leader()) {
         report("broker-not-ready", &format!("is not ready: {reason}"), "read the broker's log if this state persists");
     }
     let used = details.disk_percent().unwrap_or_default();

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::{join, join3, join4};
 use serde_json::Value;
+use skylark_core::wire::reason::Reason;
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::bridge::BridgeStatus;
@@ -308,6 +309,13 @@ impl Details {
 
     pub fn statistic<T: FromStr>(&self, key: &str) -> Option<T> {
         self.runtime.get(key)?.parse().ok()
+    }
+
+    /// Returns whether the broker is not ready only because its Raft group has no leader.
+    pub fn lacks_leader(&self) -> bool {
+        let cause = self.runtime.get("unreadyCause").map(String::as_str);
+        let cause = self.unready_reason.as_ref().and_then(|text| Reason::named_or_from_text(cause, text));
+        cause == Some(Reason::NoRaftLeader)
     }
 
     pub fn is_raft(&self) -> bool {

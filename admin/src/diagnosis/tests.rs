@@ -147,7 +147,7 @@ fn members_of_an_apache_dledger_group_come_from_its_settings() {
     assert_eq!([tolerated(3), tolerated(2)], [1, 0]);
     assert_eq!(problems(vec![node(0), node(1)]), (Health::Degraded, vec!["member-down"]));
 
-    let denied = SurveyedBroker { details: Err(ProbeFailure::Denied("no permission".into())), ..node(0) };
+    let denied = SurveyedBroker { details: Err(ProbeFailure::Denied(None, "no permission".into())), ..node(0) };
     assert_eq!(problems(vec![denied, node(1), node(2)]), (Health::Unknown, vec!["unchecked"]));
 }
 

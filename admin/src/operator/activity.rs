@@ -120,7 +120,7 @@ impl Cluster {
 
     async fn apply_remedy(&self, broker: &Broker, request: Group<'_>) -> Result<()> {
         self.change(broker, &Request::Group(request)).await.map_err(|error| match error {
-            CommandError::Refused(Code::REQUEST_CODE_NOT_SUPPORTED, _) => CommandError::Failed(format!(
+            CommandError::Refused(Code::REQUEST_CODE_NOT_SUPPORTED, ..) => CommandError::Failed(format!(
                 "{} is an Apache broker, which cannot do this; reset the group's offsets instead",
                 broker.name
             )),

@@ -4,6 +4,7 @@
 //! - Anything that the file does not list stays as it is, including revocations.
 //! - An existing topic keeps its brokers and queues, because changing them would reorder or hide messages.
 
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::request::{Auth, Request};
 use skylark_core::wire::sign::Credentials;
 
@@ -23,7 +24,7 @@ impl Cluster {
         match self.apply_each(definitions, random_password, &mut changes).await {
             Ok(()) => Ok(changes),
             Err(error) if changes.is_empty() => Err(error),
-            Err(error) => Err(reword(&error, format!("{error}. Changes so far: {}", changes.join("; ")))),
+            Err(error) => Err(error.reworded(format!("{error}. Changes so far: {}", changes.join("; ")))),
         }
     }
 
@@ -31,7 +32,7 @@ impl Cluster {
         // A broker that is down may have a topic that looks new.
         self.require_absent().await;
         self.check_failures()?;
-        let failed = |kind: &str, name: &str, error| reword(&error, format!("cannot apply {kind} {name}: {error}"));
+        let failed = |kind: &str, name: &str, error: CommandError| error.reworded(format!("cannot apply {kind} {name}: {error}"));
         for topic in &all.topics {
             changes.extend(self.apply_topic(topic).await.map_err(|error| failed("topic", &topic.name, error))?);
         }
@@ -174,7 +175,7 @@ impl Cluster {
         for broker in &self.brokers {
             let response =
                 send_request(&Isolated(&*self.cmd.transport), &broker.address, &request, Some(&credentials)).await?;
-            if response.error_message.contains("check signature failed") {
+            if response.reason == Some(Reason::BadSignature) {
                 return Ok(true);
             }
         }
@@ -184,7 +185,7 @@ impl Cluster {
     fn check_failures(&self) -> Result<()> {
         self.failures()
             .first()
-            .map_or(Ok(()), |Failure { server, error }| Err(reword(error, format!("{server}: {error}"))))
+            .map_or(Ok(()), |Failure { server, error }| Err(error.reworded(format!("{server}: {error}"))))
     }
 }
 
@@ -192,12 +193,4 @@ impl Cluster {
 fn describe(kind: &str, name: &str, is_new: bool, brokers: &[&str]) -> Option<String> {
     let verb = if is_new { "created" } else { "updated" };
     (!brokers.is_empty()).then(|| format!("{verb} {kind} {name} on {}", brokers.join(", ")))
-}
-
-/// Replaces an error's message, and keeps its response code.
-fn reword(error: &CommandError, message: String) -> CommandError {
-    match error {
-        CommandError::Refused(code, _) => CommandError::Refused(*code, message),
-        CommandError::Usage(_) | CommandError::Failed(_) => CommandError::Failed(message),
-    }
 }

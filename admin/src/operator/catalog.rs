@@ -31,7 +31,7 @@ impl CatalogCopy {
     pub fn problem(&self, current: &CatalogStatus) -> Option<String> {
         let status = match &self.status {
             Ok(status) => status,
-            Err(CommandError::Refused(Code::REQUEST_CODE_NOT_SUPPORTED, _)) => {
+            Err(CommandError::Refused(Code::REQUEST_CODE_NOT_SUPPORTED, ..)) => {
                 return Some("it does not support a catalog; upgrade or replace it".into());
             }
             Err(error) => return Some(error.to_string()),

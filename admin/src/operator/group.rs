@@ -160,7 +160,7 @@ impl Cluster {
     /// settings of one group would create that group.
     pub async fn group(&self, name: &str) -> GroupState {
         let configs = self.on_each(async |broker| match self.group_configs(broker).await {
-            Err(CommandError::Refused(Code::NO_PERMISSION, _)) => Ok(None),
+            Err(CommandError::Refused(Code::NO_PERMISSION, ..)) => Ok(None),
             configs => Ok(configs?.into_iter().find(|config| config.name == name)),
         });
         let configs = configs.await.into_iter().filter_map(|(broker, config)| Some((broker.name.clone(), config?)));

@@ -196,7 +196,7 @@ impl Cluster {
         let mut copies = Vec::new();
         for broker in self.brokers() {
             match self.add_copies(broker, topic, key, &mut copies).await {
-                Err(denied @ CommandError::Refused(Code::NO_PERMISSION, _)) => return Err(denied),
+                Err(denied @ CommandError::Refused(Code::NO_PERMISSION, ..)) => return Err(denied),
                 result => self.record(&broker.name, result),
             };
         }

@@ -101,7 +101,7 @@ impl Cluster {
             registered
                 .extend(ClusterInfo::decode(&self.cmd.request(address, &Request::ClusterInfo).await?.body)?.brokers);
             let departed = match self.cmd.request(address, &Request::Namesrv(Namesrv::Departed)).await {
-                Err(CommandError::Refused(Code::REQUEST_CODE_NOT_SUPPORTED, _)) => {
+                Err(CommandError::Refused(Code::REQUEST_CODE_NOT_SUPPORTED, ..)) => {
                     return Err(CommandError::Failed(format!(
                         "cannot retire {broker}: NameServer {address} does not support it; use Skylark's NameServers"
                     )));
@@ -299,7 +299,7 @@ impl Cluster {
                     .run_drain_step(broker, &DrainStep { since: now.0, broker: plan.broker.clone(), ..step })
                     .await
                 {
-                    Ok(_) | Err(CommandError::Refused(Code::TOPIC_NOT_EXIST | Code::REQUEST_CODE_NOT_SUPPORTED, _)) => {
+                    Ok(_) | Err(CommandError::Refused(Code::TOPIC_NOT_EXIST | Code::REQUEST_CODE_NOT_SUPPORTED, ..)) => {
                     }
                     Err(error) => return Err(error),
                 }

@@ -219,7 +219,7 @@ impl Cluster {
     /// Returns whether the broker has a topic that the user may read.
     async fn has_topic(&self, broker: &Broker, topic: &str) -> Result<bool> {
         match self.topic_config(broker, topic).await {
-            Err(CommandError::Refused(Code::NO_PERMISSION, _)) => Ok(self.has_route(topic).await),
+            Err(CommandError::Refused(Code::NO_PERMISSION, ..)) => Ok(self.has_route(topic).await),
             config => Ok(config?.is_some()),
         }
     }

@@ -48,7 +48,7 @@ impl Cluster {
         let storage = response.and_then(|response| Ok(TopicStorage::decode(&response.body)?));
         let problem = match &storage {
             Ok(storage) => storage.retention_problem.as_deref().map(explain_problem),
-            Err(CommandError::Refused(Code::REQUEST_CODE_NOT_SUPPORTED, _)) => has_retention(config).then_some(
+            Err(CommandError::Refused(Code::REQUEST_CODE_NOT_SUPPORTED, ..)) => has_retention(config).then_some(
                 "it is an older or Apache broker, which deletes all topics together with its log; upgrade it, or raise its fileReservedTime",
             ),
             Err(error) => {

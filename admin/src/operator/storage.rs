@@ -3,6 +3,7 @@
 //! The neighbors come from the ConsumeQueues of the other topics, so each topic's permissions apply, and Apache's broker
 //! can answer too.
 
+use skylark_core::wire::reason::Reason;
 use skylark_core::record::Record;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Admin, QueueRef, Request};
@@ -59,7 +60,7 @@ impl Cluster {
         let Some(parsed) = parse_records(&record)?.pop() else { return Ok(None) };
         let (neighbors, unsearched_topics) = self.neighbors(broker, &parsed).await;
         let has_record = async |address: &str| match self.cmd.request(address, &view).await {
-            Err(CommandError::Refused(_, reason)) if reason.contains("can not find message") => Ok(false),
+            Err(error) if error.reason() == Some(Reason::MessageNotFound) => Ok(false),
             response => Ok(response?.body == record),
         };
         let addresses = self.registered.iter().filter(|it| it.name == broker.name).flat_map(|it| &it.addresses);
@@ -79,7 +80,7 @@ impl Cluster {
             let results = join_all(topics.iter().map(|topic| self.entries_near(broker, topic, record))).await;
             for (topic, result) in topics.iter().zip(results) {
                 match result {
-                    Err(CommandError::Refused(Code::NO_PERMISSION, _)) => unsearched += 1,
+                    Err(CommandError::Refused(Code::NO_PERMISSION, ..)) => unsearched += 1,
                     result => found.extend(self.record(&format!("topic {topic}"), result).unwrap_or_default()),
                 }
             }

@@ -148,7 +148,7 @@ impl Cluster {
             let mut unreadable_messages = 0;
             if !removed.is_empty() {
                 let queues = match self.topic_queues(broker, topic).await {
-                    Err(CommandError::Refused(Code::NO_PERMISSION, _)) if create => Vec::new(),
+                    Err(CommandError::Refused(Code::NO_PERMISSION, ..)) if create => Vec::new(),
                     result => result?,
                 };
                 if let Some(count) = self.queues_with_history(broker, topic, &queues).await?
@@ -214,7 +214,7 @@ impl Cluster {
         }
         // The broker keeps the queues anyway if this user may not read its configuration.
         let config = match self.stored_topic_config(broker, topic).await {
-            Err(CommandError::Refused(Code::NO_PERMISSION, _)) => None,
+            Err(CommandError::Refused(Code::NO_PERMISSION, ..)) => None,
             result => result?,
         };
         let count = config.map_or(0, |config| history_queues(&config.attributes));
@@ -331,7 +331,7 @@ impl Cluster {
     /// Like [`Self::topic_config`], but falls back to the route if this user may not read the configuration.
     pub(crate) async fn visible_config(&self, broker: &Broker, topic: &str) -> Result<Option<TopicConfig>> {
         match self.topic_config(broker, topic).await {
-            Err(CommandError::Refused(Code::NO_PERMISSION, _)) => Ok(self.routed_config(broker, topic).await),
+            Err(CommandError::Refused(Code::NO_PERMISSION, ..)) => Ok(self.routed_config(broker, topic).await),
             result => result,
         }
     }
@@ -345,7 +345,7 @@ impl Cluster {
                 Ok(topic_configs(list.as_bytes())?.pop())
             }
             // Apache RocketMQ 4 can only list all topics.
-            Err(CommandError::Refused(Code::REQUEST_CODE_NOT_SUPPORTED, _)) => {
+            Err(CommandError::Refused(Code::REQUEST_CODE_NOT_SUPPORTED, ..)) => {
                 Ok(self.all_topic_configs(broker).await?.into_iter().find(|config| config.name == topic))
             }
             Err(error) => Err(error),
@@ -360,7 +360,7 @@ impl Cluster {
     /// read its configuration.
     async fn routed_config(&self, broker: &Broker, topic: &str) -> Option<TopicConfig> {
         let response = self.cmd.request_namesrv(&crate::reads::route_request(topic)).await;
-        if matches!(response, Err(CommandError::Refused(Code::TOPIC_NOT_EXIST, _))) {
+        if matches!(response, Err(CommandError::Refused(Code::TOPIC_NOT_EXIST, ..))) {
             return None;
         }
         self.cmd.note(format!(

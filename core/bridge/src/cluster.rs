@@ -13,6 +13,7 @@ use alloc::sync::Arc;
 use skylark_client_core::raw::RawBody;
 use skylark_client_core::vec_map::VecMap;
 use skylark_client_core::{Client, ClientConfig, ClientError, ErrorKind, Event};
+use skylark_core::wire::reason::Reason;
 use skylark_core::ids::{ConnAddrs, ConnId, LinkId, RequestId};
 use skylark_core::machine::{Machine, NoSlice};
 use skylark_core::output::Output;
@@ -131,10 +132,10 @@ impl Fault {
     /// Describes a refusal. `permission` is the remedy if the server denied access.
     pub fn refused(request: &str, response: &Response<'_>, permission: &str) -> Self {
         let remedy = match response.code {
-            Code::NO_PERMISSION if ["signature", "is not found"].iter().any(|text| response.remark.contains(text)) => {
+            Code::NO_PERMISSION if response.reason().is_some_and(Reason::is_authentication_failure) => {
                 "check the bridge's access key and secret key"
             }
-            Code::NO_PERMISSION if response.remark.contains(READER_GROUP) => {
+            Code::NO_PERMISSION if response.reason() == Some(Reason::ReaderNotPermitted) => {
                 "the bridge needs Sub on the group SKYLARK_READER and on the topic"
             }
             Code::NO_PERMISSION => permission,
@@ -379,7 +380,7 @@ impl Cluster {
         }
         for address in lost {
             let error =
-                ClientError { kind: ErrorKind::Connect, message: format!("the connection to {address} closed") };
+                ClientError::new(ErrorKind::Connect, format!("the connection to {address} closed"));
             let (fault, retry_at) = self.back_off(now.mono, &address, &error);
             self.notices.push_back(Notice::Disconnected { address, fault, retry_at });
         }
@@ -421,11 +422,15 @@ impl Cluster {
             return (fault, server.backoff.retry_at);
         }
         let (state, max_ms) = match error.kind {
+            // In a page, a token provider usually calls a backend, so it fails whenever the network is down.
+            ErrorKind::Token if cfg!(target_family = "wasm") && error.reason == Some(Reason::TokenProviderFailed) => {
+                (BridgeState::Offline, MAX_TOKEN_RETRY_MS)
+            }
             ErrorKind::Token => (BridgeState::Paused, MAX_TOKEN_RETRY_MS),
             _ => (BridgeState::Offline, side.max_retry_ms()),
         };
         let mut message = format!("{side} cluster: {error}").replace(&**address, server_of(address));
-        if side == Side::Remote && message.contains("UnknownIssuer") {
+        if side == Side::Remote && error.reason == Some(Reason::UntrustedCertificate) {
             message += "; if a private CA signed its certificate, set bridge.tlsCa";
         }
         let fault = Fault::new(state, message);

@@ -5,6 +5,7 @@
 
 use core::fmt;
 
+use skylark_core::wire::reason::Reason;
 use skylark_core::prelude::*;
 use skylark_core::record::RecordError;
 use skylark_core::wire::codes::Code;
@@ -18,6 +19,10 @@ pub struct ClientError {
     pub kind: ErrorKind,
     /// A human-readable description.
     pub message: String,
+    /// The cause, if it is one that a program may want to handle and `kind` does not identify it.
+    pub reason: Option<Reason>,
+    /// The broker that has stored the message of a failed send, but can still lose it.
+    pub stored_on: Option<Box<str>>,
 }
 
 /// The category of a [`ClientError`].
@@ -56,8 +61,14 @@ pub enum ErrorKind {
 }
 
 impl ClientError {
-    pub(super) fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into() }
+    /// Creates an error without a reason.
+    pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
+        Self { kind, message: message.into(), reason: None, stored_on: None }
+    }
+
+    /// Creates the error for a failed connection, whose cause a driver has supplied as text.
+    pub(super) fn connect(message: String) -> Self {
+        Self { reason: Reason::from_text(&message), ..Self::new(ErrorKind::Connect, message) }
     }
 
     pub(super) fn usage(message: impl Into<String>) -> Self {
@@ -158,7 +169,7 @@ pub(super) fn no_namesrv(last: &ClientError) -> ClientError {
     if last.kind == ErrorKind::Token {
         return last.clone();
     }
-    ClientError::new(ErrorKind::NoNameServer, format!("no NameServer is reachable: {last}"))
+    ClientError { reason: last.reason, ..ClientError::new(ErrorKind::NoNameServer, format!("no NameServer is reachable: {last}")) }
 }
 
 pub(super) fn no_broker(queue: &MessageQueue) -> ClientError {

@@ -214,5 +214,5 @@ impl Client {
 }
 
 fn heartbeat_error(address: &str, response: &Response<'_>) -> ClientError {
-    refused(&format!("the broker at {address} refused the heartbeat"), response.code, response.remark)
+    refused(&format!("the broker at {address} refused the heartbeat"), response)
 }

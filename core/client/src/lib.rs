@@ -570,10 +570,7 @@ impl Machine for Client {
                 Reply::Done
             }
             Request::Admin(Admin::RunningInfo { group, .. }) => self.running_info(group),
-            _ => Reply::Refused(Refusal {
-                code: Code::REQUEST_CODE_NOT_SUPPORTED,
-                remark: "the client does not support this request".to_string(),
-            }),
+            _ => Reply::Refused(Refusal::new(Code::REQUEST_CODE_NOT_SUPPORTED, "the client does not support this request")),
         };
         if !call.oneway {
             self.connections.outputs.push_back(Output::Reply { call, reply });
@@ -656,8 +653,12 @@ impl Machine for Client {
 
 /// Builds the error for a refused request from a description of the operation, the response code and the server's
 /// remark.
-fn refused(context: &str, code: Code, remark: &str) -> ClientError {
-    let remark = if remark.is_empty() { "no reason given" } else { remark };
+fn refused(context: &str, response: &Response<'_>) -> ClientError {
+    let remark = if response.remark.is_empty() { "no reason given" } else { response.remark };
+    ClientError { reason: response.reason(), ..refused_with(context, response.code, remark) }
+}
+
+fn refused_with(context: &str, code: Code, remark: &str) -> ClientError {
     ClientError::new(ErrorKind::Refused(code), format!("{context}: {} ({}): {remark}", code.name(), code.0))
 }
 

@@ -6,6 +6,7 @@
 use alloc::sync::Arc;
 use core::net::{Ipv4Addr, SocketAddr};
 
+use skylark_core::wire::reason::Reason;
 use skylark_core::ids::{ConnId, LogPos};
 use skylark_core::machine::NoSlice;
 use skylark_core::prelude::*;
@@ -23,10 +24,9 @@ const CORRELATION_ID: &str = "CORRELATION_ID";
 pub(super) const REPLY_TO_CLIENT: &str = "REPLY_TO_CLIENT";
 const TTL: &str = "TTL";
 
-/// Returns `true` if the response to a reply message says that the requester has disconnected. Apache's broker has no
-/// response code for this case, so the remark identifies it (`ReplyMessageProcessor`, 5.3.3).
+/// Returns `true` if the response to a reply message says that the requester has disconnected.
 pub(super) fn is_requester_gone(response: &Response<'_>) -> bool {
-    response.code == Code::SYSTEM_ERROR && response.remark.starts_with("push reply message")
+    response.reason() == Some(Reason::RequesterGone)
 }
 
 impl OutgoingMessage {
@@ -75,7 +75,7 @@ impl Client {
                 }
                 Reply::Done
             }
-            Err(error) => Reply::Refused(Refusal { code: Code::SYSTEM_ERROR, remark: error.to_string() }),
+            Err(error) => Reply::Refused(Refusal::new(Code::SYSTEM_ERROR, error.to_string())),
         }
     }
 

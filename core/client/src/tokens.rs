@@ -11,6 +11,7 @@
 
 use core::fmt;
 
+use skylark_core::wire::reason::Reason;
 use skylark_core::ids::ConnId;
 use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
@@ -164,6 +165,7 @@ impl Client {
 
     fn on_provider_failed(&mut self, now: Now, reason: &str, is_reported: bool) {
         let error = ClientError::new(ErrorKind::Token, format!("the token provider failed: {reason}"));
+        let error = ClientError { reason: Some(Reason::TokenProviderFailed), ..error };
         self.back_off_provider(now, error, is_reported);
     }
 

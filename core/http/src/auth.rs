@@ -11,6 +11,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, StatusCode};
+use skylark_core::wire::reason::Reason;
 use skylark_core::auth::{AWAITS_USERS, AccessControl, Principal, Token};
 use skylark_core::ids::RequestId;
 use skylark_core::time::Unix;
@@ -22,8 +23,6 @@ use skylark_core::wire::sign::{self, Credentials};
 
 use crate::ApiError;
 
-/// The part of a refusal which shows that the token may be valid.
-const KEYS_NOT_LOADED: &str = "has not loaded its signing keys";
 
 /// The driver's part in authenticating one request.
 #[allow(async_fn_in_trait, reason = "drivers use concrete types, so the compiler infers whether a future is Send")]
@@ -45,8 +44,8 @@ pub trait Gate {
     /// Verifies a JWT. Fails with `FLOW_CONTROL` if its subject has too many connections.
     async fn verify_token(&self, token: &str) -> Result<Token, Refusal>;
 
-    /// Reports that access control has refused `user`. Both arguments are empty if the credentials were unusable.
-    fn on_refused(&self, _user: &str, _remark: &str) {}
+    /// Reports that access control has refused `user`. The user is empty if the credentials were unusable.
+    fn on_refused(&self, _user: &str, _reason: Option<Reason>) {}
 }
 
 /// The sender of a request.
@@ -118,7 +117,7 @@ impl Caller {
 fn token_error(refusal: Refusal) -> ApiError {
     if refusal.code == Code::FLOW_CONTROL {
         refusal.into()
-    } else if refusal.remark.contains(KEYS_NOT_LOADED) || refusal.remark.ends_with(AWAITS_USERS) {
+    } else if matches!(refusal.reason, Some(Reason::KeysNotLoaded | Reason::AwaitingUsers)) {
         ApiError::unavailable(refusal.remark)
     } else {
         ApiError::unauthorized(refusal.remark)
@@ -136,8 +135,8 @@ fn identify_user(gate: &impl Gate, access: &AccessControl, encoded: &str) -> Res
     frames.split(&mut bytes, MAX_FRAME).map_err(|_| invalid())?;
     let frame = frames.get(0, &bytes).ok_or_else(invalid)?;
     // The refusal is not passed on, because it would quote a secret that was sent as the user name.
-    match access.identify(&frame, false).inspect_err(|refusal| gate.on_refused(access_key, &refusal.remark)) {
-        Err(refusal) if refusal.remark.ends_with(AWAITS_USERS) => Err(ApiError::unavailable(AWAITS_USERS)),
+    match access.identify(&frame, false).inspect_err(|refusal| gate.on_refused(access_key, refusal.reason)) {
+        Err(refusal) if refusal.reason == Some(Reason::AwaitingUsers) => Err(ApiError::unavailable(AWAITS_USERS)),
         Ok(Principal::Anonymous) | Err(_) => Err(ApiError::unauthorized(
             "the access key or secret key is wrong, or the user is disabled; check with `skylark user list`",
         )),
@@ -146,6 +145,6 @@ fn identify_user(gate: &impl Gate, access: &AccessControl, encoded: &str) -> Res
 }
 
 fn unusable(gate: &impl Gate, message: &str) -> ApiError {
-    gate.on_refused("", "");
+    gate.on_refused("", None);
     ApiError::unauthorized(message)
 }

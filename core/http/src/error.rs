@@ -21,11 +21,13 @@ pub struct ApiError {
     pub message: String,
     /// The URL at which the request can be served.
     pub location: Option<String>,
+    /// The delay after which a quota admits the request.
+    pub quota_delay: Option<Duration>,
 }
 
 impl ApiError {
     pub fn new(status: StatusCode, name: &'static str, message: impl Into<String>) -> Self {
-        Self { status, name, message: message.into(), location: None }
+        Self { status, name, message: message.into(), location: None, quota_delay: None }
     }
 
     pub fn bad_request(message: impl Into<String>) -> Self {
@@ -109,11 +111,6 @@ impl ApiError {
         self.status == StatusCode::NOT_FOUND
     }
 
-    /// Returns the delay after which a quota admits the request.
-    pub fn quota_delay(&self) -> Option<Duration> {
-        retry_delay(&self.message).filter(|_| self.status == StatusCode::TOO_MANY_REQUESTS)
-    }
-
     pub fn to_json(&self) -> Value {
         let mut value = json!({ "error": self.name, "message": self.message });
         if let Some(location) = &self.location {
@@ -133,7 +130,7 @@ impl ApiError {
             StatusCode::METHOD_NOT_ALLOWED => response.with(header::ALLOW, "GET, POST, OPTIONS"),
             StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
                 let default = if self.name == "lite_topic_limit" { 60 } else { 1 };
-                let seconds = self.quota_delay().map_or(default, |delay| delay.as_millis().div_ceil(1000));
+                let seconds = self.quota_delay.map_or(default, |delay| delay.as_millis().div_ceil(1000));
                 response.with(header::RETRY_AFTER, &seconds.to_string())
             }
             _ => response,
@@ -152,16 +149,17 @@ impl From<NotAccepted> for ApiError {
 }
 
 impl From<Refusal> for ApiError {
-    fn from(Refusal { code, remark }: Refusal) -> Self {
+    fn from(Refusal { code, remark, retry_after_ms, .. }: Refusal) -> Self {
+        let quota_delay = retry_after_ms.map(|ms| Duration::from_millis(ms.into()));
         match code {
             Code::NO_PERMISSION => Self::forbidden(remark),
             Code::TOPIC_NOT_EXIST | Code::SUBSCRIPTION_GROUP_NOT_EXIST => Self::not_found(remark),
             Code::MESSAGE_ILLEGAL | Code::INVALID_PARAMETER | Code::SUBSCRIPTION_PARSE_FAILED => {
                 Self::bad_request(remark)
             }
-            Code::SYSTEM_BUSY if retry_delay(&remark).is_none() => Self::unavailable(remark),
+            Code::SYSTEM_BUSY if quota_delay.is_none() => Self::unavailable(remark),
             Code::SYSTEM_BUSY | Code::FLOW_CONTROL => {
-                Self::new(StatusCode::TOO_MANY_REQUESTS, "quota_exceeded", remark)
+                Self { quota_delay, ..Self::new(StatusCode::TOO_MANY_REQUESTS, "quota_exceeded", remark) }
             }
             Code::SERVICE_NOT_AVAILABLE | Code::POLLING_FULL => Self::unavailable(remark),
             Code::LMQ_QUOTA_EXCEEDED => Self::new(StatusCode::SERVICE_UNAVAILABLE, "lite_topic_limit", remark),
@@ -171,10 +169,4 @@ impl From<Refusal> for ApiError {
             _ => Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", remark),
         }
     }
-}
-
-/// Extracts the delay from the remark of a rate quota's refusal.
-fn retry_delay(remark: &str) -> Option<Duration> {
-    let (_, rest) = remark.rsplit_once("retry after ")?;
-    rest.strip_suffix(" ms")?.parse().ok().map(Duration::from_millis)
 }

@@ -504,7 +504,7 @@ impl<H: Host> Stream<H> {
             Reply::Pulled(pulled) => pulled,
             Reply::Refused(refusal) => {
                 let error = ApiError::from(refusal);
-                let Some(delay) = error.quota_delay() else { return Err(error) };
+                let Some(delay) = error.quota_delay else { return Err(error) };
                 self.pause(queue, self.host.now().mono.plus_ms(delay.as_millis() as u64));
                 return Ok(());
             }

@@ -2,6 +2,7 @@
 
 use alloc::sync::Arc;
 
+use skylark_core::wire::reason::Reason;
 use skylark_core::auth::AccessControl;
 use skylark_core::backend::{StoreRequest, Table};
 use skylark_core::ids::{Call, LogPos};
@@ -179,7 +180,7 @@ impl NameServer {
     pub(super) fn handle_auth(&mut self, call: Call, request: &Auth<'_>) -> HandlerResult {
         if !self.access.is_authentication_enabled() {
             let reason = "authentication is disabled on this NameServer; send the request to a broker, or set authenticationEnabled=true";
-            return Err(Refusal::new(Code::ILLEGAL_OPERATION, reason));
+            return Err(Refusal::new(Code::ILLEGAL_OPERATION, reason).with_reason(Reason::AuthenticationDisabled));
         }
         // A tool that sends a change to each server can be slower than the catalog.
         if self.catalogs.exists() && self.access.users().is_repeat(request) {

@@ -27,6 +27,7 @@ mod users;
 use alloc::sync::Arc;
 use core::net::IpAddr;
 
+use crate::wire::reason::Reason;
 use crate::prelude::*;
 use crate::record::properties;
 use crate::time::Unix;
@@ -146,7 +147,8 @@ impl AccessControl {
         if !self.awaits_users {
             return Ok(());
         }
-        Err(Refusal::new(Code::SYSTEM_BUSY, format!("User:{} is not found. {AWAITS_USERS}", name.escape_debug())))
+        let remark = format!("User:{} is not found. {AWAITS_USERS}", name.escape_debug());
+        Err(Refusal::new(Code::SYSTEM_BUSY, remark).with_reason(Reason::AwaitingUsers))
     }
 
     /// Returns whether authentication is enabled.
@@ -220,7 +222,7 @@ impl AccessControl {
         let Some(name) = frame.field(ACCESS_KEY) else {
             let reason =
                 "username cannot be null. Authentication is enabled; sign requests with an access key and a secret key";
-            return if is_operator { Ok(Principal::Operator) } else { Err(denied(reason)) };
+            return if is_operator { Ok(Principal::Operator) } else { Err(denied(reason).with_reason(Reason::NoCredentials)) };
         };
         self.verify_user(core::str::from_utf8(name).unwrap_or_default(), &|secret| secret.fits(frame))
     }
@@ -234,7 +236,7 @@ impl AccessControl {
     /// Authenticates the access key `name`. `is_signed_with` checks the request's signature against a secret.
     fn verify_user(&self, name: &str, is_signed_with: &dyn Fn(&Secret) -> bool) -> Result<Principal, Refusal> {
         let check = |is_valid: bool| {
-            if is_valid { Ok(()) } else { Err(denied("check signature failed. Verify the secret key")) }
+            if is_valid { Ok(()) } else { Err(denied("check signature failed. Verify the secret key").with_reason(Reason::BadSignature)) }
         };
         if let Some((name, user)) = self.users.find(name) {
             check(is_signed_with(&user.secret))?;
@@ -242,7 +244,7 @@ impl AccessControl {
             let disabled = || {
                 denied(format!(
                     "User:{name} is disabled. A super user can enable it with `skylark user update USER --status enable`"
-                ))
+                )).with_reason(Reason::DisabledUser)
             };
             return user.enabled.then(|| Principal::User(Arc::clone(name))).ok_or_else(disabled);
         }
@@ -256,7 +258,7 @@ impl AccessControl {
             } else {
                 "Check the access key, or create the user with `skylark user create`"
             };
-            denied(format!("User:{} is not found. {remedy}", name.escape_debug()))
+            denied(format!("User:{} is not found. {remedy}", name.escape_debug())).with_reason(Reason::UnknownUser)
         };
         check(is_signed_with(&inner.ok_or_else(unknown)?.secret))?;
         Ok(Principal::Operator)
@@ -420,7 +422,7 @@ impl AccessControl {
                 let disconnect = role.disconnects.get(&*subject.id).max(role.disconnects.get(&*subject.name));
                 if disconnect.is_some_and(|at| subject.issued_at <= Some(*at)) {
                     let reason = "token refused: its subject was disconnected, and its iat claim is missing or earlier; connect again with a new token";
-                    return Err(denied(reason));
+                    return Err(denied(reason).with_reason(Reason::TokenEnded));
                 }
                 return Ok((name, role));
             }
@@ -471,10 +473,11 @@ impl Caller<'_> {
         let actions = actions.to_string().replace(',', " or ");
         let is_room = subject.is_some() && resource.lite_topic().is_some();
         let claim = if is_room { ", and a ${grant} policy also needs it in the token's skylark claim" } else { "" };
+        let cause = if group == Some(crate::wire::names::READER_GROUP) { Reason::ReaderNotPermitted } else { Reason::NotPermitted };
         Err(denied(format!(
             "User:{name}{holder} has no permission to access {resource} from {ip}, {reason}. Required permission: \
              {actions}; a super user can grant it with `skylark user grant`{claim}"
-        )))
+        )).with_reason(cause))
     }
 }
 

@@ -8,6 +8,7 @@ use super::Subject;
 use super::claims::{LEEWAY_MS, MAX_LIFETIME_MS};
 use super::pattern::Pattern;
 use super::policy::{Policies, invalid, is_default};
+use crate::wire::reason::Reason;
 use crate::ordered::OrdMap;
 use crate::prelude::*;
 use crate::time::Unix;
@@ -319,7 +320,7 @@ impl Users {
                 if self.get(name).is_some() {
                     return Err(invalid(
                         "The user is existed: this username is taken; choose another name, or change the user with `skylark user update`",
-                    ));
+                    ).with_reason(Reason::UserExists));
                 }
                 if spec.password.is_empty() {
                     return Err(invalid(
@@ -361,7 +362,7 @@ impl Users {
                 let name = parse_subject(subject)?;
                 let mut updated = self.existing(name)?.clone();
                 if updated.policies.is_empty() {
-                    return Err(invalid("The acl is not exist: the user has no ACL policies to delete"));
+                    return Err(invalid("The acl is not exist: the user has no ACL policies to delete").with_reason(Reason::AclNotFound));
                 }
                 let resource = resource.filter(|text| !text.trim().is_empty()).map(Pattern::parse).transpose()?;
                 updated.policies.remove(is_default(kind.unwrap_or_default())?, resource.as_ref());
@@ -392,7 +393,7 @@ impl Users {
             invalid(format!(
                 "The user is not exist, [{}]: no user has this name; create it with `skylark user create`",
                 name.escape_debug()
-            ))
+            )).with_reason(Reason::UserNotFound)
         };
         self.get(name).ok_or_else(not_found)
     }

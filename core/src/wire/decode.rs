@@ -14,6 +14,7 @@ use super::request::{
     ProducerRequest, PullMessage, QueryMessage, QueueRef, Request, SendMessage,
 };
 use super::types::{RegisterBroker, TopicConfig};
+use crate::wire::reason::Reason;
 use crate::prelude::*;
 use crate::sorted;
 use crate::time::Unix;
@@ -23,7 +24,12 @@ use crate::wire::ha::{ADD_MEMBER, REMOVE_MEMBER};
 impl Refusal {
     #[cold]
     pub fn new(code: Code, remark: impl Into<String>) -> Self {
-        Self { code, remark: remark.into() }
+        Self { code, remark: remark.into(), reason: None, retry_after_ms: None }
+    }
+
+    #[must_use]
+    pub fn with_reason(self, reason: Reason) -> Self {
+        Self { reason: Some(reason), ..self }
     }
 }
 

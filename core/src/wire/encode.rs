@@ -13,6 +13,7 @@ use super::request::Group;
 use super::request::{Admin, Boundary, LastRead, PullMessage, QueueRef, Request, SendMessage};
 use super::types::{RegisterBroker, TopicConfig};
 use super::{body, json};
+use crate::wire::reason::{REASON, RETRY_AFTER};
 use crate::ids::{Call, RequestId};
 use crate::prelude::*;
 #[cfg(feature = "server")]
@@ -256,7 +257,13 @@ fn write_other_response<L: AsRef<[u8]>>(call: &Call, reply: &Reply<L>, out: &mut
             w.bool("IS_SUB_CHANGE", *sub_changed);
             w.bool("IS_SUPPORT_HEART_BEAT_V2", true);
         }
-        Reply::Done | Reply::Refused(_) | Reply::Messages(_) | Reply::Sent(_) => {}
+        Reply::Done | Reply::Messages(_) | Reply::Sent(_) => {}
+        Reply::Refused(refusal) => {
+            w.opt_str(REASON, refusal.reason.map(super::reason::Reason::name));
+            if let Some(ms) = refusal.retry_after_ms {
+                w.int(RETRY_AFTER, ms);
+            }
+        }
         Reply::Pulled(pulled) => {
             w.int("maxOffset", pulled.max);
             w.int("minOffset", pulled.min);

@@ -19,18 +19,9 @@ pub const MAX_POSITION: usize = 512;
 pub const MAX_READ: u32 = 256;
 /// The maximum number of bytes that the broker adds to the properties of a message that becomes an entry.
 pub const MAX_ADDED_BYTES: usize = 64;
-/// The start of the remark of a `LANE_CONFLICT` response if another writer has taken the lane.
-pub const TAKEN_REMARK: &str = "another writer opened lane";
-/// The remark of `QUERY_NOT_FOUND` if `FIND_COPY` has not examined every message with the key.
-pub const INCONCLUSIVE_REMARK: &str = "copy not found among the newest messages with its key";
 
 /// Returns whether `name` has 1 to [`MAX_NAME`] characters from `A-Za-z0-9_-.:/%|`.
 pub fn is_valid_name(name: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.:/%|".contains(&byte);
     (1..=MAX_NAME).contains(&name.len()) && name.bytes().all(is_allowed)
-}
-
-/// Returns whether the remark of a `LANE_CONFLICT` response says that another writer has taken the lane.
-pub fn is_taken(remark: &str) -> bool {
-    remark.starts_with(TAKEN_REMARK)
 }

@@ -24,6 +24,7 @@ pub mod lane;
 pub mod light;
 pub mod names;
 #[cfg(feature = "server")]
+pub mod reason;
 pub mod receipt_handle;
 pub mod reply;
 pub mod request;

@@ -2,6 +2,7 @@
 
 use core::net::SocketAddr;
 
+use crate::wire::reason::Reason;
 use crate::ids::LogPos;
 use crate::prelude::*;
 use crate::time::Unix;
@@ -17,6 +18,10 @@ pub struct Refusal {
     pub code: Code,
     /// The error message.
     pub remark: String,
+    /// The cause, if a requester acts on it and the code does not identify it.
+    pub reason: Option<Reason>,
+    /// The time until a rate quota admits the request, in ms.
+    pub retry_after_ms: Option<u32>,
 }
 
 /// The response to a send whose messages were stored.

@@ -6,6 +6,7 @@ use super::WireError;
 use super::codes::Code;
 use super::decimal::{parse_i32, parse_i64};
 use super::frame::Frame;
+use super::reason::{REASON, RETRY_AFTER, Reason, delay_from_text};
 use crate::time::Unix;
 
 /// A response that borrows from its frame.
@@ -63,11 +64,17 @@ impl<'a> Response<'a> {
         self.is_success() && self.remark == crate::wire::reply::PARTIAL
     }
 
+    /// Returns the cause of a refusal.
+    pub fn reason(&self) -> Option<Reason> {
+        if self.is_success() { None } else { Reason::named_or_from_text(self.field(REASON), self.remark) }
+    }
+
     /// Returns the delay in ms that the server asks for, if it has refused the request for a rate quota.
     pub fn quota_delay_ms(&self) -> Option<u64> {
-        let (text, ms) = self.remark.strip_suffix(" ms")?.rsplit_once(' ')?;
-        let is_quota = matches!(self.code, Code::SYSTEM_BUSY | Code::FLOW_CONTROL) && text.ends_with("retry after");
-        ms.parse().ok().filter(|_| is_quota)
+        if !matches!(self.code, Code::SYSTEM_BUSY | Code::FLOW_CONTROL) || !self.reason()?.is_quota() {
+            return None;
+        }
+        self.field(RETRY_AFTER).map_or_else(|| delay_from_text(self.remark), |ms| ms.parse().ok())
     }
 
     pub fn is_success(&self) -> bool {

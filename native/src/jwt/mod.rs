@@ -20,6 +20,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header};
 use serde_json::{Map, Value};
 pub use skylark_core::auth::MAX_LIFETIME_MS;
+use skylark_core::wire::reason::Reason;
 use skylark_core::auth::{Claims, MAX_TOKEN_BYTES, Subject, Token, TokenConfig};
 use skylark_core::time::Unix;
 use skylark_core::wire::codes::Code;
@@ -75,7 +76,10 @@ impl Verifier {
     /// Verifies `token` with the current keys at the time `now`.
     pub fn verify(&self, token: &[u8], now: Unix) -> Result<Token, Refusal> {
         let claims = self.verify_signature(token).and_then(|json| Claims::check(&json, &self.config, now));
-        let claims = claims.map_err(|reason| Refusal::new(Code::NO_PERMISSION, format!("token refused: {reason}")))?;
+        let claims = claims.map_err(|cause| Refusal {
+            reason: (cause == KEYS_NOT_LOADED).then_some(Reason::KeysNotLoaded),
+            ..Refusal::new(Code::NO_PERMISSION, format!("token refused: {cause}"))
+        })?;
         let name = skylark_client::lite_name(&claims.id);
         Ok(claims.into_token(&name))
     }

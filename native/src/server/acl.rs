@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use skylark_core::auth::{AWAITS_USERS, AccessControl, Token, TokenConfig, tokens_disabled};
+use skylark_core::wire::reason::Reason;
+use skylark_core::auth::{AccessControl, Token, TokenConfig, tokens_disabled};
 use skylark_core::session::Session;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;
@@ -17,7 +18,7 @@ use tokio::sync::Notify;
 use crate::clock::Clock;
 use crate::jwt::Verifier;
 use crate::server::budget::Reservation;
-use crate::server::sign_ins::{Protocol, Reason, SignIn};
+use crate::server::sign_ins::{Protocol, Failure, SignIn};
 
 /// A connection without a valid token is closed after this many refused tokens.
 const MAX_REFUSED_TOKENS: u8 = 8;
@@ -84,7 +85,7 @@ impl SharedAcl {
 
     /// Verifies a token, and checks that it is not revoked. Waits for a reload of the key set if the key is unknown.
     pub(crate) async fn verify_token(&self, token: &[u8], sign_in: SignIn) -> Result<Token, Refusal> {
-        self.check_token(token).await.inspect_err(|refusal| sign_in.refuse(Reason::Token, &refusal.remark))
+        self.check_token(token).await.inspect_err(|refusal| sign_in.refuse(Failure::Token, &refusal.remark))
     }
 
     async fn check_token(&self, token: &[u8]) -> Result<Token, Refusal> {
@@ -138,7 +139,7 @@ impl ConnAcl {
         if let Some(access) = &self.access {
             session.authenticate(access, self.peer_ip, self.operator, frames);
             let refused = session.refused_signatures(frames);
-            for (frame, refusal) in refused.filter(|(_, refusal)| !refusal.remark.ends_with(AWAITS_USERS)) {
+            for (frame, refusal) in refused.filter(|(_, refusal)| refusal.reason != Some(Reason::AwaitingUsers)) {
                 SignIn(Protocol::Remoting, self.peer_ip).refuse_frame(&frame, refusal);
             }
         }

@@ -26,7 +26,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::server::member_query::GroupView;
-use crate::server::sign_ins::{self, Protocol, Reason};
+use crate::server::sign_ins::{self, Protocol, Failure};
 use crate::tls::{Acceptor, Connector, Socket, TlsError};
 
 /// The first byte of every handshake frame. In an envelope, this byte is a protocol version, so a release that has no
@@ -205,7 +205,7 @@ impl PeerAcceptor {
             transcript.is_valid(Role::Dialer, secret, proof).then_some(secret)
         });
         let Some(secret) = secret else {
-            sign_ins::count(Protocol::Raft, Reason::BadSignature);
+            sign_ins::count(Protocol::Raft, Failure::BadSignature);
             // The empty proof lets the peer log the cause too.
             let _ = write_frame(&mut socket, &[]).await;
             return Err(io::Error::other(WRONG_CREDENTIALS));

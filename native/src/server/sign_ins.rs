@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::frame::Frame;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::sign::ACCESS_KEY;
@@ -22,7 +23,7 @@ pub(crate) enum Protocol {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Reason {
+pub(crate) enum Failure {
     /// The credentials are missing or malformed.
     NoCredentials,
     UnknownUser,
@@ -46,28 +47,29 @@ pub(crate) struct SignIn(pub Protocol, pub IpAddr);
 impl SignIn {
     /// Records that access control refused the signature of `frame`.
     pub(crate) fn refuse_frame(self, frame: &Frame<'_>, refusal: &Refusal) {
-        self.refuse_user(&String::from_utf8_lossy(frame.field(ACCESS_KEY).unwrap_or_default()), &refusal.remark);
+        self.refuse_user(&String::from_utf8_lossy(frame.field(ACCESS_KEY).unwrap_or_default()), refusal.reason);
     }
 
-    /// Records that access control refused `user`. The remarks start with Apache's wording, which clients rely on too.
-    pub(crate) fn refuse_user(self, user: &str, remark: &str) {
-        if remark.contains(" is not found.") {
-            self.refuse(Reason::UnknownUser, "this server has no user with that access key; see `skylark user list`");
-        } else if remark.contains(" is disabled.") {
-            self.refuse(Reason::DisabledUser, &format!("user {user} is disabled"));
-        } else if remark.starts_with("check signature failed.") {
-            self.refuse(Reason::BadSignature, &format!("the secret key of user {user} differs from this server's"));
-        } else {
-            self.refuse_without_credentials();
+    /// Records that access control refused `user`.
+    pub(crate) fn refuse_user(self, user: &str, reason: Option<Reason>) {
+        match reason {
+            Some(Reason::UnknownUser | Reason::AwaitingUsers) => {
+                self.refuse(Failure::UnknownUser, "this server has no user with that access key; see `skylark user list`");
+            }
+            Some(Reason::DisabledUser) => self.refuse(Failure::DisabledUser, &format!("user {user} is disabled")),
+            Some(Reason::BadSignature) => {
+                self.refuse(Failure::BadSignature, &format!("the secret key of user {user} differs from this server's"));
+            }
+            _ => self.refuse_without_credentials(),
         }
     }
 
     pub(crate) fn refuse_without_credentials(self) {
-        self.refuse(Reason::NoCredentials, "the request has no usable credentials");
+        self.refuse(Failure::NoCredentials, "the request has no usable credentials");
     }
 
     /// Counts a refusal, and logs it unless one with the same reason was logged recently.
-    pub(crate) fn refuse(self, reason: Reason, cause: &str) {
+    pub(crate) fn refuse(self, reason: Failure, cause: &str) {
         count(self.0, reason);
         let protocol = PROTOCOLS[self.0 as usize];
         let ip = self.1.to_canonical();
@@ -76,7 +78,7 @@ impl SignIn {
 }
 
 /// Counts a refusal that the caller logs.
-pub(crate) fn count(protocol: Protocol, reason: Reason) {
+pub(crate) fn count(protocol: Protocol, reason: Failure) {
     COUNTS[protocol as usize][reason as usize].fetch_add(1, Ordering::Relaxed);
 }
 

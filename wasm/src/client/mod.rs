@@ -15,6 +15,7 @@ use skylark_client_core::{
     Allocation, Client, ClientConfig, ClientError, ConsumerId, Cursor, ErrorKind, Handling, LaneStep, MessageQueue,
     OutgoingMessage, QueuePosition, RetryPolicy, SendId, SendOptions, Source, StartFrom, SubscribeOptions,
 };
+use skylark_core::wire::reason::Reason;
 use skylark_core::time::{Now, Unix};
 use wasm_bindgen::prelude::*;
 
@@ -561,7 +562,8 @@ fn to_js_error(error: &ClientError) -> JsValue {
     let code = error.code();
     let code_name = error.name();
     let retryable = error.retryable();
-    ErrorInfo { kind, code, code_name, message: &error.message, retryable }.to_js()
+    let reason = error.reason.map(Reason::name);
+    ErrorInfo { kind, code, code_name, message: &error.message, retryable, reason, stored_on: error.stored_on.as_deref() }.to_js()
 }
 
 /// Converts a send id to a JavaScript number. Ids count up from 0 and stay far below 2^53.

@@ -170,11 +170,7 @@ fn require_complete(cluster: &Cluster, consequence: &str) -> Result<()> {
     let failures = cluster.failures();
     let reasons: Vec<_> = failures.iter().map(|Failure { server, error }| format!("{server}: {error}")).collect();
     let message = format!("{consequence}{}", reasons.join(". "));
-    match failures.first() {
-        None => Ok(()),
-        Some(Failure { error: CommandError::Refused(code, _), .. }) => Err(CommandError::Refused(*code, message)),
-        Some(_) => Err(CommandError::Failed(message)),
-    }
+    failures.first().map_or(Ok(()), |failure| Err(failure.error.reworded(message)))
 }
 
 /// Returns the error for a topic or group that no broker has. If a broker failed, returns that error instead.

@@ -3,6 +3,7 @@
 //! A refused pull or search request is repeated after the delay that the broker names, and the lane keeps everything
 //! else. A refused send restarts the lane, so a [`Pacer`] makes such refusals rare.
 
+use skylark_core::wire::reason::Reason;
 use skylark_core::time::Instant;
 use skylark_core::wire::response::Response;
 
@@ -52,7 +53,7 @@ impl Lane {
 
     /// Starts over after the destination has refused a send for its quota. `load` includes the later sends in flight.
     pub(super) fn on_send_throttled(&mut self, cx: &mut Context, response: &Response<'_>, delay_ms: u64, load: Load) {
-        let is_for_topic = response.remark.contains("quota of topic");
+        let is_for_topic = response.reason() == Some(Reason::TopicQuota);
         let is_match = |pacer: &Pacer| self.is_paced_by(pacer) && pacer.is_for_topic() == is_for_topic;
         if let Some(address) = self.destination.clone().filter(|_| !cx.pacers.iter().any(is_match)) {
             let topic = is_for_topic.then(|| self.names.mapping.destination.topic.clone());

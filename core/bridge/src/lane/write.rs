@@ -8,6 +8,7 @@ use alloc::collections::VecDeque;
 
 use crate::received::Received;
 use crate::sources::Sources;
+use skylark_core::wire::reason::Reason;
 use skylark_core::planted::{Bug, planted};
 use skylark_core::prelude::*;
 use skylark_core::record::properties::{LANE, LANE_END, WAIT};
@@ -386,13 +387,13 @@ impl Lane {
         let code = response.code;
         let is_invalid = match code {
             // A topic that accepts only lite topics refuses every message, so the mapping is at fault.
-            Code::MESSAGE_ILLEGAL => !response.remark.contains("has type LITE"),
+            Code::MESSAGE_ILLEGAL => response.reason() != Some(Reason::LiteTopicRequired),
             // Apache's broker reports an oversized batch as an exception.
-            Code::SYSTEM_ERROR => response.remark.contains("size exceeded"),
+            Code::SYSTEM_ERROR => response.reason() == Some(Reason::BatchTooLarge),
             _ => false,
         };
         if code == Code::LANE_CONFLICT {
-            if lane::is_taken(response.remark) {
+            if response.reason() == Some(Reason::LaneTaken) {
                 self.record_conflict(cx);
             }
             // Otherwise the broker has added a marker, or has lost its leadership for a moment.

@@ -15,6 +15,7 @@ mod tunnel;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 
+use skylark_core::wire::reason::Reason;
 use skylark_core::ids::{ConnId, LinkId, RequestId};
 use skylark_core::machine::NoSlice;
 use skylark_core::output::Output;
@@ -324,7 +325,7 @@ impl Connections {
         let hint = if self.front_door.is_none() { advertise_hint(&self.namesrvs, &address) } else { "" };
         let message =
             format!("cannot connect to {address}: {reason}; check the address and that the server is running{hint}");
-        self.back_off(now, &address, &ClientError::new(ErrorKind::Connect, message));
+        self.back_off(now, &address, &ClientError::connect(message));
     }
 
     /// Starts the backoff after a failed attempt to open a connection, and fails the waiting requests.
@@ -353,7 +354,7 @@ impl Connections {
             ""
         };
         let message = format!("the connection to {address} closed before the response arrived{hint}");
-        let error = ClientError::new(ErrorKind::Connect, message);
+        let error = ClientError::connect(message);
         match self.by_address.get_mut(&address) {
             Some(link) if matches!(link.state, State::Up(_)) => link.state = State::Down,
             _ => self.back_off(now, &address, &error),
@@ -452,7 +453,7 @@ impl Connections {
         };
         let message = format!("no response from {address} within {} ms{hint}", pending.timeout.waited_ms());
         let error = if pending.conn.is_none() && self.awaits_token {
-            ClientError::new(ErrorKind::Token, "timed out while waiting for the token provider")
+            ClientError { reason: Some(Reason::TokenProviderFailed), ..ClientError::new(ErrorKind::Token, "timed out while waiting for the token provider") }
         } else {
             ClientError::new(ErrorKind::Timeout, message)
         };

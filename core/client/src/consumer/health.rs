@@ -2,6 +2,7 @@
 //!
 //! A failed request is reported at once. A periodic check finds the queues that stall without an error.
 
+use skylark_core::wire::reason::Reason;
 use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;
@@ -23,8 +24,6 @@ const STALL_MS: u64 = 10_000;
 const ORPHAN_MS: u64 = 60_000;
 /// The policy for such a message. It never moves the message to the dead-letter queue.
 const ORPHAN_POLICY: RetryPolicy = RetryPolicy { delay: Some(600_000), retries: Some(u32::MAX) };
-/// The end of the remark with which a server refuses reads when their token expires. The code is `NO_PERMISSION`.
-const EXPIRY_REMEDY: &str = "connect again with a new token";
 
 impl Client {
     /// Reports an error to the topic's consumer, unless the last reported error was of the same kind. Errors on a retry
@@ -33,7 +32,7 @@ impl Client {
         let Some(sub) = self.consumers.sub_mut(id, topic) else { return };
         let Some(consumer) = sub.consumer else { return };
         // An expiry is recorded as a kind of its own, so that it hides neither a lost permission nor a provider's failure.
-        let is_expiry = error.message.ends_with(EXPIRY_REMEDY);
+        let is_expiry = error.reason == Some(Reason::TokenEnded);
         let (recorded, kind) = if is_expiry { (ErrorKind::Closed, ErrorKind::Token) } else { (error.kind, error.kind) };
         if sub.last_error.replace(recorded) != Some(recorded) {
             self.events.push_back(Event::ConsumerError { consumer, error: ClientError { kind, ..error.clone() } });

@@ -143,7 +143,7 @@ impl Client {
         let error = match response {
             Ok(response) if response.is_success() => None,
             Ok(response) => {
-                Some(refused(&format!("cannot subscribe to lite topics of '{topic}'"), response.code, response.remark))
+                Some(refused(&format!("cannot subscribe to lite topics of '{topic}'"), response))
             }
             Err(error) => Some(error),
         };

@@ -64,7 +64,7 @@ impl Client {
         let queue = assigned.queue.clone();
         let previous_lock = assigned.lock;
         if !response.is_success() {
-            let error = refused("cannot lock the queue for ordered consumption", response.code, response.remark);
+            let error = refused("cannot lock the queue for ordered consumption", response);
             return self.on_lock_failed(now, assign, &error);
         }
         match body::locked_queues(response.body) {

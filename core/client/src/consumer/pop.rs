@@ -171,7 +171,7 @@ impl Client {
             assigned.claimed_on = None;
         }
         if ![Code::SUCCESS, Code::POLLING_TIMEOUT, Code::PULL_NOT_FOUND].contains(&response.code) {
-            let error = refused(&format!("cannot pop messages from topic '{topic}'"), response.code, response.remark);
+            let error = refused(&format!("cannot pop messages from topic '{topic}'"), response);
             return self.on_pop_failed(now, assign, &error);
         }
         assigned.is_failing = false;

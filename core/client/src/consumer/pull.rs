@@ -192,7 +192,7 @@ impl Client {
                     self.routes.unpin_lite_broker(&queue.topic);
                 }
                 let description = format!("cannot pull messages from {queue}");
-                self.on_read_failed(now, assign, &refused(&description, code, response.remark));
+                self.on_read_failed(now, assign, &refused(&description, response));
                 return;
             }
         };

@@ -127,7 +127,7 @@ impl Client {
             // registration.
             _ if response.code == Code::SYSTEM_ERROR => Vec::new(),
             Ok(_) => {
-                let error = refused("cannot list the consumer group's members", response.code, response.remark);
+                let error = refused("cannot list the consumer group's members", response);
                 self.on_members_failed(now, id, topic, &error);
                 return;
             }

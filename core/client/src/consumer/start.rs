@@ -140,7 +140,7 @@ impl Client {
             }
             (code, _) => {
                 let description = format!("cannot get the group's consumer offset for {}", assigned.queue);
-                self.on_read_failed(now, assign, &refused(&description, code, response.remark));
+                self.on_read_failed(now, assign, &refused(&description, response));
             }
         }
     }
@@ -205,7 +205,7 @@ impl Client {
             (Code::SUCCESS, Ok(offset)) => self.start_and_commit(now, assign, offset.max(0) as u64),
             (code, _) => {
                 let description = format!("cannot determine where to start consuming {}", assigned.queue);
-                self.on_read_failed(now, assign, &refused(&description, code, response.remark));
+                self.on_read_failed(now, assign, &refused(&description, response));
             }
         }
     }

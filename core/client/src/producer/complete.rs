@@ -2,10 +2,10 @@
 
 use core::mem;
 
+use skylark_core::wire::reason::Reason;
 use skylark_core::prelude::*;
 use skylark_core::record::sys_flag;
 use skylark_core::time::Now;
-use skylark_core::wire::body::placement::KEYS_MOVING_REMARK;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Dedup;
 use skylark_core::wire::response::Response;
@@ -57,7 +57,7 @@ impl Client {
             code => {
                 let broker = send.queue.as_ref().map_or("", |queue| &*queue.broker);
                 let reason = format!("broker '{broker}' refused a message for topic '{}'", send.topic);
-                let error = refused(&reason, code, response.remark);
+                let error = refused(&reason, response);
                 if code == Code::TOPIC_NOT_EXIST {
                     self.routes.unpin_lite_broker(&send.topic);
                 }
@@ -67,7 +67,7 @@ impl Client {
                     self.on_send_throttled(now, id, error, delay);
                 } else if is_retryable_code(code) {
                     let is_pause =
-                        code == Code::SERVICE_NOT_AVAILABLE || response.remark.starts_with(KEYS_MOVING_REMARK);
+                        code == Code::SERVICE_NOT_AVAILABLE || response.reason() == Some(Reason::KeysMoving);
                     self.on_send_failed(now, id, error, !is_pause);
                 } else {
                     self.finish_send(now, id, Err(error));
@@ -109,10 +109,9 @@ impl Client {
     fn fail_unconfirmed_send(&mut self, now: Now, id: SendId, response: &Response<'_>) {
         let Some(send) = self.producers.sends.get_mut(&id) else { return };
         let broker = send.queue.as_ref().map(|queue| queue.broker.clone()).unwrap_or_default();
-        // The npm package's outbox reads the broker's name from this text.
         let reason = format!("broker '{broker}' stored a message for topic '{}', but can still lose it", send.topic);
         let remedy = "check the broker's disk and slaves; sending it again may store a duplicate";
-        let error = refused(&reason, response.code, remedy);
+        let error = ClientError { stored_on: Some((*broker).into()), ..crate::refused_with(&reason, response.code, remedy) };
         let is_half = send.sys_flag & sys_flag::TRANSACTION_PREPARED != 0;
         let rollback = response.send_receipt().ok().filter(|_| is_half).map(|half| AdminRequest::EndTransaction {
             group: send.group.to_string(),

@@ -104,7 +104,7 @@ impl Client {
             self.producers.faulty.record_failure(now.mono, &queue.broker);
         }
         let reason = format!("broker '{}' refused the outbox's lane for topic '{}'", queue.broker, queue.topic);
-        self.on_send_failed(now, id, refused(&reason, response.code, response.remark), false);
+        self.on_send_failed(now, id, refused(&reason, response), false);
     }
 }
 

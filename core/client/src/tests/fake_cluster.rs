@@ -91,7 +91,7 @@ impl Cluster {
     }
 
     pub(super) fn refuse(code: Code, remark: &str) -> Reply<Vec<u8>> {
-        Reply::Refused(Refusal { code, remark: remark.to_owned() })
+        Reply::Refused(Refusal::new(code, remark))
     }
 
     pub(super) fn send_back(

@@ -27,8 +27,6 @@ pub const WRITE: i32 = 2;
 pub const KEYS_MOVING: &str = "keys.moving";
 /// The value of [`KEYS_MOVING`] with which a broker refuses all keyed sends.
 pub const PAUSED: &str = "paused";
-/// The start of the remark with which a broker refuses a send because of [`KEYS_MOVING`]. Clients compare it.
-pub const KEYS_MOVING_REMARK: &str = "the sharding keys of topic";
 /// The age of a route above which a client refreshes it before a keyed send, in ms.
 pub const MAX_KEY_ROUTE_AGE_MS: i64 = 40_000;
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use skylark_broker::view::BrokerView as _;
+use skylark_core::wire::reason::Reason;
 use skylark_core::auth::Principal;
 use skylark_grpc::{GrpcCode, GrpcError, Host as _, Method, Status, identify};
 use tokio::time::{Instant, timeout_at};
@@ -96,7 +97,7 @@ fn authenticate(acl: &SharedAcl, peer: &GrpcPeer, stream: &Stream) -> Result<Pri
         // The Go client probes each server with an unsigned heartbeat.
         if metadata.access_key().is_some() || !matches!(stream.method, Method::Heartbeat) {
             let sign_in = SignIn(Protocol::Grpc, peer.source.of_request(&stream.headers).addrs.peer.ip());
-            sign_in.refuse_user(metadata.access_key().unwrap_or_default(), &status.message);
+            sign_in.refuse_user(metadata.access_key().unwrap_or_default(), Reason::from_text(&status.message));
         }
     })
 }

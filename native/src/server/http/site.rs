@@ -17,7 +17,7 @@ use super::topics::{self, Topics};
 use super::{HttpRouter, Route};
 use crate::server::budget::{Budgets, frame_timeout};
 use crate::server::engine::Engine;
-use crate::server::sign_ins::{self, Protocol, Reason, SignIn};
+use crate::server::sign_ins::{self, Protocol, Failure, SignIn};
 use crate::server::traits::{Registration, ServerMachine};
 
 /// A connection must hold this permit to send a `/metrics` response that exceeds its memory budget, which happens with
@@ -96,7 +96,7 @@ impl Site {
         if head.upgrade_key.is_some() && head.token.as_ref().is_some_and(|token| !self.router.is_operator_token(token))
         {
             let cause = "the access token is wrong; use the one in skylark/token of the data directory";
-            SignIn(Protocol::Http, peer.addrs().peer.ip()).refuse(Reason::Token, cause);
+            SignIn(Protocol::Http, peer.addrs().peer.ip()).refuse(Failure::Token, cause);
         }
         let response = match self.router.route(&head, peer.addrs().local) {
             Route::Response(response) => response,

@@ -140,7 +140,7 @@ impl Drain {
                     failing_since = None;
                     progress.report(&obligations_table(&left, |kind| self.action(kind)).lines(false).join("\n"));
                 }
-                Err(error @ (Usage(_) | Refused(Code::NO_PERMISSION | Code::INVALID_PARAMETER, _))) => {
+                Err(error @ (Usage(_) | Refused(Code::NO_PERMISSION | Code::INVALID_PARAMETER, ..))) => {
                     return Err(error);
                 }
                 Err(error) if error.to_string().contains(PAUSED_REMARK) => {

@@ -123,7 +123,7 @@ fn check(cluster: &Cluster, consequence: &str, remedy: &str) -> Result<(), Comma
     let mut servers_by_reason: OrdMap<String, Vec<String>> = OrdMap::new();
     for Failure { server, error } in cluster.failures() {
         let reason = match error {
-            Refused(_, text) => text.split_once(' ').map_or(&*text, |(_address, reason)| reason).to_owned(),
+            Refused(.., text) => text.split_once(' ').map_or(&*text, |(_address, reason)| reason).to_owned(),
             error => error.to_string(),
         };
         servers_by_reason.entry(reason).or_default().push(server);

@@ -1,6 +1,8 @@
 //! Replaces the generic advice in client and server errors with advice that names this program's flags.
 //!
-//! The errors come from libraries and from servers, including Apache RocketMQ, so they are recognized by their text.
+//! A command's error is only text by the time that it is printed, and can come from a library or from Apache's servers.
+
+use skylark_core::wire::reason::Reason;
 
 /// The advice that the client and the admin library give for any failed connection.
 const CONNECTION_ADVICE: [&str; 2] = [
@@ -10,28 +12,27 @@ const CONNECTION_ADVICE: [&str; 2] = [
 
 /// Returns the error `message` with its advice adapted to the command line.
 pub fn for_cli(message: &str) -> String {
-    if message.contains("invalid peer certificate") {
-        let advice = if message.contains("UnknownIssuer") || message.contains("BadSignature") {
-            "check that the --tls-ca file contains the CA that signed the server's certificate"
-        } else {
-            "check that the server's certificate is valid for this address and has not expired"
-        };
-        return CONNECTION_ADVICE.iter().fold(message.to_owned(), |message, generic| message.replace(generic, advice));
-    }
-    if message.contains("No default permission for") {
-        return format!("{message}; with ACL 1.0, an admin has all permissions only without topicPerms and groupPerms");
-    }
-    if message.contains("no response within") {
-        return message.replace(
+    let with_advice = |advice| CONNECTION_ADVICE.iter().fold(message.to_owned(), |text, generic| text.replace(generic, advice));
+    match Reason::from_text(message) {
+        Some(Reason::UntrustedCertificate) => {
+            with_advice("check that the --tls-ca file contains the CA that signed the server's certificate")
+        }
+        Some(Reason::BadCertificate) => {
+            with_advice("check that the server's certificate is valid for this address and has not expired")
+        }
+        Some(Reason::NoDefaultPermission) => {
+            format!("{message}; with ACL 1.0, an admin has all permissions only without topicPerms and groupPerms")
+        }
+        Some(Reason::NoResponse) => message.replace(
             CONNECTION_ADVICE[1],
             "check that the server is running, and is Skylark or Apache RocketMQ 4.9.1 or later",
-        );
+        ),
+        Some(Reason::NoCredentials) => {
+            let advice = "set ROCKETMQ_ACCESS_KEY and ROCKETMQ_SECRET_KEY, or pass --access-key and --secret-key";
+            format!("{}; {advice}", message.trim_end_matches('.'))
+        }
+        _ => message.replace("requires TLS, enable TLS", "requires TLS, pass --tls"),
     }
-    if message.contains("username cannot be null") {
-        let advice = "set ROCKETMQ_ACCESS_KEY and ROCKETMQ_SECRET_KEY, or pass --access-key and --secret-key";
-        return format!("{}; {advice}", message.trim_end_matches('.'));
-    }
-    message.replace("requires TLS, enable TLS", "requires TLS, pass --tls")
 }
 
 #[cfg(test)]

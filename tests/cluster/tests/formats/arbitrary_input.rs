@@ -194,7 +194,7 @@ proptest! {
     #[test]
     fn refusals_round_trip(binary: bool, remark in "\\PC{0,40}|[\\x00-\\x7f]{0,40}", code: i32, opaque: i32) {
         let call = Call { binary, ..Call::new(ConnId(1), opaque) };
-        let reply = Reply::<Vec<u8>>::Refused(Refusal { code: Code(code), remark: remark.clone() });
+        let reply = Reply::<Vec<u8>>::Refused(Refusal::new(Code(code), remark.clone()));
         let mut out = Vec::new();
         encode::reply(&call, &reply, &mut out);
         let mut frames = Frames::new();

@@ -143,7 +143,7 @@ fn replies_round_trip_in_both_serializations() {
             assert_eq!((pulled.next, pulled.min, pulled.max, pulled.suggested_broker), (7, 0, i64::MAX, 0));
             assert_eq!((pulled.records, response.remark), (&b"onetwo!"[..], "FOUND"));
         });
-        let refusal = Refusal { code: Code::TOPIC_NOT_EXIST, remark: "no \"topic\"\n\u{1}\\ 主题 😀".into() };
+        let refusal = Refusal::new(Code::TOPIC_NOT_EXIST, "no \"topic\"\n\u{1}\\ 主题 😀");
         round_trip_reply(binary, &Reply::Refused(refusal.clone()), |response| {
             assert_eq!(response.remark, refusal.remark);
         });

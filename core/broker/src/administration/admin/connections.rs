@@ -5,6 +5,7 @@
 //!
 //! Invariant: every forwarded request has a deadline, and the number in flight is limited (SEC-10).
 
+use skylark_core::wire::reason::Reason;
 use skylark_core::auth::Actions;
 use skylark_core::ids::{Call, ConnId, RequestId};
 use skylark_core::prelude::*;
@@ -245,7 +246,7 @@ impl<S: Store> Broker<S> {
                 } else if response.code == Code::SUCCESS {
                     Ok(Some(forwarded.send_result.map_or_else(|| Reply::Body(response.body.to_vec()), Reply::Sent)))
                 } else {
-                    Err(Refusal::new(response.code, response.remark))
+                    Err(Refusal { reason: response.reason(), ..Refusal::new(response.code, response.remark) })
                 };
                 self.finish(forwarded.call, result);
             }
@@ -278,11 +279,11 @@ impl<S: Store> Broker<S> {
         }
         let forwarded = self.clients.forwarded.swap_remove(at);
         let result = match forwarded.responses {
-            // Clients recognize an undeliverable reply by the start of this remark.
+            // Skylark 0.2 recognizes an undeliverable reply by the start of this remark.
             None if forwarded.send_result.is_some() => Err(Refusal::new(
                 Code::SYSTEM_ERROR,
                 "push reply message fail: the requesting client closed its connection",
-            )),
+            ).with_reason(Reason::RequesterGone)),
             None => Err(Refusal::new(Code::SYSTEM_ERROR, "the client closed its connection before responding")),
             Some(responses) => Ok(Some(Reply::Body(encode_member_offsets(&responses)))),
         };

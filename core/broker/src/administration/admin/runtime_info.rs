@@ -91,6 +91,10 @@ impl<S: Store> Broker<S> {
         self.describe_transactions(&mut add);
         if let Some(reason) = self.unhealthy_reason() {
             add("unreadyReason", reason.into());
+            #[cfg(feature = "raft")]
+            if reason == crate::state::role::raft::NO_LEADER {
+                add("unreadyCause", skylark_core::wire::reason::Reason::NoRaftLeader.name().into());
+            }
         }
         if let lost @ 1.. = self.losses.messages() {
             add("lostMessages", lost.to_string());

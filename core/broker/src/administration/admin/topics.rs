@@ -1,6 +1,7 @@
 //! Handles client and admin requests about topics and queues: topic configuration, topic statistics, and message lookup
 //! by physical offset.
 
+use skylark_core::wire::reason::Reason;
 use skylark_core::auth::{Actions, Principal};
 use skylark_core::ids::{Call, LogPos};
 use skylark_core::prelude::*;
@@ -73,7 +74,7 @@ impl<S: Store> Broker<S> {
                 format!(
                     "can not find message by the offset, {at}: no message starts at this commit log offset; the message ID may be wrong, or the message may have expired"
                 ),
-            )
+            ).with_reason(Reason::MessageNotFound)
         };
         let position = LogPos(u64::try_from(at).map_err(|_| not_found())?);
         match self.log.record_at(position) {

@@ -5,13 +5,14 @@
 
 use crate::Broker;
 use crate::state::tables::topics::Topic;
+use skylark_core::wire::reason::Reason;
 use skylark_core::prelude::*;
 use skylark_core::record::properties::{self, SHARDING_KEY, SystemProperties};
 use skylark_core::record::{batch, java_hash};
 use skylark_core::time::Unix;
 use skylark_core::topic_attributes::TopicType;
 use skylark_core::wire::body::placement::{
-    KEYS_MOVING, KEYS_MOVING_REMARK, MAX_KEY_ROUTE_AGE_MS, PAUSED, key_queue, parse_key_queues,
+    KEYS_MOVING, MAX_KEY_ROUTE_AGE_MS, PAUSED, key_queue, parse_key_queues,
 };
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::BRIDGE_GROUP_PREFIX;
@@ -93,6 +94,6 @@ impl<S: Store> Broker<S> {
         } else {
             "are paused while they move to other queues; retry later, or repeat the command that moves them if it was interrupted"
         };
-        Err(Refusal::new(Code::SYSTEM_BUSY, format!("{KEYS_MOVING_REMARK} [{}] {reason}", send.topic)))
+        Err(Refusal::new(Code::SYSTEM_BUSY, format!("the sharding keys of topic [{}] {reason}", send.topic)).with_reason(Reason::KeysMoving))
     }
 }

@@ -6,6 +6,7 @@
 use super::light::without_light;
 use crate::Broker;
 use crate::state::put::PutError;
+use skylark_core::wire::reason::Reason;
 use skylark_core::ids::Call;
 use skylark_core::machine::Admission;
 use skylark_core::prelude::*;
@@ -31,7 +32,7 @@ impl<S: Store> Broker<S> {
             let client = client.escape_debug();
             let reason =
                 format!("push reply message fail, channel of <{client}> not found: the requesting client is not connected to this broker");
-            Refusal::new(Code::SYSTEM_ERROR, reason)
+            Refusal::new(Code::SYSTEM_ERROR, reason).with_reason(Reason::RequesterGone)
         })?;
         self.check_forward_limit()?;
         // A reply needs no permission on a lite topic, so its stored copy must not enter one.

@@ -12,6 +12,7 @@
 use alloc::borrow::Cow;
 use core::net::SocketAddr;
 
+use skylark_core::wire::reason::Reason;
 use skylark_core::config::FlushMode;
 use skylark_core::ids::Call;
 use skylark_core::machine::Admission;
@@ -632,7 +633,7 @@ impl<S: Store> Broker<S> {
 
 #[cold]
 fn lite_required(topic: &str) -> Refusal {
-    illegal(&format!("topic [{topic}] has type LITE, but a message names no lite topic; set the property __LITE_TOPIC"))
+    illegal(&format!("topic [{topic}] has type LITE, but a message names no lite topic; set the property __LITE_TOPIC")).with_reason(Reason::LiteTopicRequired)
 }
 
 /// Returns `properties` without the reserved properties that only brokers may set.

@@ -3,12 +3,12 @@
 
 mod tag_scan;
 
+use skylark_core::wire::reason::Reason;
 use skylark_core::ids::{Call, LogPos};
 use skylark_core::prelude::*;
 use skylark_core::record::{Record, properties};
 use skylark_core::time::Unix;
 use skylark_core::wire::codes::Code;
-use skylark_core::wire::lane::INCONCLUSIVE_REMARK;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::QueryMessage;
 use skylark_store::index::{IndexResult, keys};
@@ -217,9 +217,11 @@ impl<S: Store> Broker<S> {
             return Err(if candidates.indexed_end < query.visible_end {
                 let reason = "the key was not found, but the index is still being built; retry later";
                 Refusal::new(Code::SYSTEM_BUSY, reason)
+            } else if query.copy.is_some() && candidates.positions.len() < MAX_CANDIDATES {
+                Refusal::new(Code::QUERY_NOT_FOUND, "copy not found")
             } else if query.copy.is_some() {
-                let is_complete = candidates.positions.len() < MAX_CANDIDATES;
-                Refusal::new(Code::QUERY_NOT_FOUND, if is_complete { "copy not found" } else { INCONCLUSIVE_REMARK })
+                Refusal::new(Code::QUERY_NOT_FOUND, "copy not found among the newest messages with its key")
+                    .with_reason(Reason::SearchInconclusive)
             } else if query.tag_scan.as_ref().is_some_and(|scan| scan.is_truncated) {
                 let reason = "the tag was not found in the newest messages of the time range, and the range has too many to search; narrow it";
                 Refusal::new(Code::QUERY_NOT_FOUND, reason)

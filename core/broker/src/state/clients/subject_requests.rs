@@ -3,6 +3,7 @@
 use alloc::sync::Arc;
 use core::net::{Ipv4Addr, SocketAddr};
 
+use skylark_core::wire::reason::Reason;
 use skylark_core::auth::{Actions, Subject, is_read_request};
 use skylark_core::config::Quota;
 use skylark_core::ids::ConnId;
@@ -30,7 +31,7 @@ pub fn revoked() -> Refusal {
     Refusal::new(
         Code::NO_PERMISSION,
         "the token role has changed, or the subject was disconnected; connect again with a new token",
-    )
+    ).with_reason(Reason::TokenEnded)
 }
 
 impl<S: Store> Broker<S> {

@@ -1,5 +1,6 @@
 //! Enforces topic and client quotas on sends and pulls. `clients::quotas` tracks the usage.
 
+use skylark_core::wire::reason::Reason;
 use skylark_core::ids::ConnId;
 use skylark_core::prelude::*;
 use skylark_core::time::Instant;
@@ -32,7 +33,7 @@ impl<S: Store> Broker<S> {
         if let Some(key) = self.tables.topics.get(topic).map(|topic| topic.key) {
             let quota_name = || format!("send quota of topic [{topic}]");
             let refuse = |ms| {
-                quota_exceeded(Code::SYSTEM_BUSY, &quota_name(), "topicMessagesPerSecond, topicBytesPerSecond", ms)
+                quota_exceeded(Code::SYSTEM_BUSY, &quota_name(), "topicMessagesPerSecond, topicBytesPerSecond", ms).with_reason(Reason::TopicQuota)
             };
             self.clients.quotas.check(now, QuotaKey::Topic(key)).map_err(refuse)?;
         }
@@ -61,5 +62,6 @@ impl<S: Store> Broker<S> {
 }
 
 pub(crate) fn quota_exceeded(code: Code, quota_name: &str, setting: &str, ms: u64) -> Refusal {
-    Refusal::new(code, format!("{quota_name} exceeded ({setting}); retry after {ms} ms"))
+    let refusal = Refusal::new(code, format!("{quota_name} exceeded ({setting}); retry after {ms} ms"));
+    Refusal { retry_after_ms: Some(u32::try_from(ms).unwrap_or(u32::MAX)), ..refusal.with_reason(Reason::ClientQuota) }
 }

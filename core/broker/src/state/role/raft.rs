@@ -11,6 +11,8 @@ const MAX_LAG_BYTES: u64 = 16 << 20;
 /// Size in bytes at which the Raft entry being built takes no more messages. The last message may exceed this size.
 const FULL_ENTRY_BYTES: u64 = 1 << 20;
 
+pub const NO_LEADER: &str = "this node knows of no Raft leader";
+
 impl<S: Store> Broker<S> {
     pub(crate) fn max_raft_lag(&self) -> u64 {
         self.config.max_gap.min(MAX_LAG_BYTES)
@@ -34,7 +36,7 @@ impl<S: Store> Broker<S> {
             _ if node.meta.has_lost_log => Some(
                 "this node has lost part of its log, and waits for a Raft leader or for all other nodes; start them",
             ),
-            _ if node.leader().is_none() => Some("this node knows of no Raft leader"),
+            _ if node.leader().is_none() => Some(NO_LEADER),
             _ if node.is_leader() && node.meta.lacks_tables => {
                 Some("this node is waiting for a peer that has the tables")
             }

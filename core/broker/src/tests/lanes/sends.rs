@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::tests::light::{ANN, wait};
+use skylark_core::wire::reason::Reason;
 use skylark_core::record::properties::{LANE_ENTRY, LITE_TOPIC, MULTI_DISPATCH};
-use skylark_core::wire::lane::is_taken;
 use skylark_core::wire::names::LANE_TOPIC;
 use skylark_core::wire::request::Admin;
 
@@ -98,11 +98,11 @@ fn opening_fences_the_previous_connection_and_reports_another_writer() {
     world.open_lane("a");
     assert_eq!(state_of(world.request_on(SECOND, open("a", "w", true))).displaced, None, "a reconnect");
     let late = refusal_of(world.send_entry(FIRST, "a", 0, "late"));
-    assert_eq!((late.code, is_taken(&late.remark)), (Code::LANE_CONFLICT, false));
+    assert_eq!((late.code, late.reason), (Code::LANE_CONFLICT, None));
     assert!(matches!(world.send_entry(SECOND, "a", 0, "p0"), Some(Reply::Sent(_))), "the late send closed nothing");
 
     assert_eq!(state_of(world.request_on(FIRST, open("a", "clone", true))).displaced.as_deref(), Some("w"));
-    assert!(is_taken(&refusal_of(world.send_entry(SECOND, "a", 1, "x")).remark));
+    assert_eq!(refusal_of(world.send_entry(SECOND, "a", 1, "x")).reason, Some(Reason::LaneTaken));
     world.broker.handle_closed(world.now, FIRST);
     assert_eq!(state_of(world.request_on(SECOND, open("a", "restarted", true))).displaced, None);
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use hyper::HeaderMap;
+use skylark_core::wire::reason::Reason;
 use skylark_core::auth::{AccessControl, Principal, Token};
 use skylark_core::time::Unix;
 use skylark_core::wire::reply::Refusal;
@@ -76,7 +77,7 @@ impl auth::Gate for Gate<'_> {
         Ok(token)
     }
 
-    fn on_refused(&self, user: &str, remark: &str) {
-        self.sign_in().refuse_user(user, remark);
+    fn on_refused(&self, user: &str, reason: Option<Reason>) {
+        self.sign_in().refuse_user(user, reason);
     }
 }

@@ -147,7 +147,7 @@ impl Admin {
         }
         let output = result.map_err(|error| match error {
             skylark_admin::CommandError::Usage(message) => CommandError::Usage(message),
-            skylark_admin::CommandError::Failed(message) | skylark_admin::CommandError::Refused(_, message) => {
+            skylark_admin::CommandError::Failed(message) | skylark_admin::CommandError::Refused(.., message) => {
                 CommandError::Failed(escape::line(&message))
             }
         })?;

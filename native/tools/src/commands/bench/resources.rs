@@ -255,5 +255,5 @@ impl BenchResources {
 }
 
 fn is_denied(result: &Result<(), skylark_admin::CommandError>) -> bool {
-    matches!(result, Err(skylark_admin::CommandError::Refused(Code::NO_PERMISSION, _)))
+    matches!(result, Err(skylark_admin::CommandError::Refused(Code::NO_PERMISSION, ..)))
 }

@@ -74,7 +74,7 @@ pub(super) async fn can_keep_times(Migration { destination, .. }: &Migration, re
     for (name, master) in &destination.masters {
         let cluster = &destination.cluster;
         let broker = &master.broker;
-        let remedy = if let Err(Refused(Code::NO_PERMISSION, _)) = cluster.request(broker, &import).await {
+        let remedy = if let Err(Refused(Code::NO_PERMISSION, ..)) = cluster.request(broker, &import).await {
             "use a super user"
         } else {
             match cluster.find(broker, &status, &[Code::REQUEST_CODE_NOT_SUPPORTED, Code::NO_PERMISSION]).await? {

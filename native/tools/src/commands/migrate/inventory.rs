@@ -9,6 +9,7 @@ use skylark_admin::Invocation;
 use skylark_admin::operator::{Broker, parse_records};
 use skylark_bridge::Endpoint;
 use skylark_client::Connector;
+use skylark_core::wire::reason::Reason;
 use skylark_core::ordered::OrdMap;
 use skylark_core::record::{Record, queue_offset};
 use skylark_core::wire::body::pop::ModeTable;
@@ -300,7 +301,7 @@ impl Inventory {
                 Ok(response) if Record::parse(&response.body).is_ok_and(|(it, _)| it.position.0 as i64 != position) => {
                 }
                 Ok(response) => bytes.extend(response.body),
-                Err(error) if error.to_string().contains("can not find message") => {}
+                Err(error) if error.reason() == Some(Reason::MessageNotFound) => {}
                 Err(error) => return Err(error.into()),
             }
             next += 1;

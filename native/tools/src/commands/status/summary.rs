@@ -83,7 +83,7 @@ async fn ask_set(prober: &Invocation, set: &ReplicaSet) -> Result<Summary, Probe
 async fn ask_lags(prober: &Invocation, address: &str) -> Result<Vec<(String, u64)>, ProbeFailure> {
     match prober.probe(address, Request::Admin(Admin::AllConsumeStats { order: false })).await {
         Ok(response) => return parse_lags(&response.body),
-        Err(denied @ ProbeFailure::Denied(_)) => return Err(denied),
+        Err(denied @ ProbeFailure::Denied(..)) => return Err(denied),
         // With about 100,000 consumed queues, the response exceeds the maximum frame size. Ask for each group instead.
         Err(_) => {}
     }
