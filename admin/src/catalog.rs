@@ -1,7 +1,7 @@
 //! Finds a cluster's catalog, and sends changes to its owner.
 //!
-//! A cluster that was assembled by hand, or that has Apache's NameServers, may have no catalog.
-//! Its commands go to each server instead.
+//! Apache's servers, the JavaScript hosts, and a cluster with users but no inner credentials have no catalog. Their
+//! commands go to each server instead.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use skylark_core::ids::RequestId;
 use skylark_core::ordered::OrdSet;
 use skylark_core::wire::body::BrokerData;
 use skylark_core::wire::body::catalog::{CatalogFile, CatalogStatus, Kind, RETIRED, Row};
+use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Body, CatalogRequest, Request};
 use skylark_core::wire::sign;
 
@@ -84,16 +85,28 @@ pub(crate) fn prevailing<'a>(statuses: &[&'a CatalogStatus]) -> Option<&'a Catal
 }
 
 impl Invocation {
-    /// Returns the catalog of `brokers`, if they belong to one cluster and it has one.
-    pub(crate) async fn find_catalog(&self, brokers: &[BrokerData], namesrvs: &[String]) -> Option<CatalogView> {
-        let cluster = &brokers.first().filter(|first| brokers.iter().all(|it| it.cluster == first.cluster))?.cluster;
+    /// Returns the catalog of `brokers`, if they belong to one cluster and it has one. Fails if no NameServer can tell.
+    pub(crate) async fn find_catalog(
+        &self,
+        brokers: &[BrokerData],
+        namesrvs: &[String],
+    ) -> Result<Option<CatalogView>, CommandError> {
+        let first = brokers.first().filter(|first| brokers.iter().all(|it| it.cluster == first.cluster));
+        let Some(BrokerData { cluster, .. }) = first else { return Ok(None) };
         let mut statuses = Vec::new();
+        let mut failure = None;
         for address in namesrvs {
-            statuses.extend(self.catalog_status(address, cluster, None).await);
+            match self.catalog_status(address, cluster, None).await {
+                Ok(status) => statuses.push(status),
+                Err(CommandError::Refused(Code::REQUEST_CODE_NOT_SUPPORTED, ..)) => {}
+                Err(error) => failure = Some(error.reworded(format!("cannot look up the cluster's catalog: {error}"))),
+            }
         }
-        let status = prevailing(&statuses.iter().collect::<Vec<_>>())?.clone();
+        let Some(status) = prevailing(&statuses.iter().collect::<Vec<_>>()).cloned() else {
+            return failure.map_or(Ok(None), Err);
+        };
         let view = CatalogView { cluster: cluster.clone(), status, brokers: brokers.into() };
-        (!view.owner().is_empty()).then_some(view)
+        Ok((!view.owner().is_empty()).then_some(view))
     }
 
     /// Returns the status of one server's copy, after waiting briefly for `min_version`.

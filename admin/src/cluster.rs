@@ -4,7 +4,6 @@ use serde_json::{Map, Value, json};
 use skylark_core::wire::body::KeyValues;
 use skylark_core::wire::request::{Admin, Body, Namesrv, Request};
 
-use super::fan_out::{FanOut, Scope, Target};
 use super::{CommandError, CommandOutput, Invocation, pluralize};
 
 async fn runtime_info(cmd: &Invocation, address: &str) -> Result<Map<String, Value>, CommandError> {
@@ -86,23 +85,7 @@ pub(super) async fn broker_config(cmd: &Invocation) -> Result<CommandOutput, Com
 pub(super) async fn update_broker_config(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let key = cmd.require("key")?;
     let value = cmd.require("value")?;
-    let text = format!("{key}={value}\n");
-    let request = Request::Admin(Admin::UpdateConfig { properties: Body(text.as_bytes()) });
-    let mut fan_out = FanOut::to_brokers(cmd).await?;
-    let mut reached = Vec::new();
-    fan_out.use_catalog(cmd, Scope::Settings).await?;
-    for Target { name, address } in std::mem::take(&mut fan_out.targets) {
-        match fan_out.send(cmd, &address, &request).await {
-            Ok(()) => reached.push(name),
-            Err(error) => fan_out.miss(name, error),
-        }
-    }
-    fan_out.finish(cmd, &format!("updateBrokerConfig {key}"), &mut reached).await?;
-    if key == "fileReservedTime" && value != "default" || key == "cleanFileForciblyEnable" && value == "true" {
-        cmd.note(format!(
-            "warning: with {key}={value}, a broker also deletes unread messages; the value `default` keeps them"
-        ));
-    }
+    let reached = cmd.set_broker_settings(&[(key.into(), value.into())]).await?;
     Ok(CommandOutput::Done(format!("set {key} to {value} on {}", pluralize(reached.len(), "broker"))))
 }
 

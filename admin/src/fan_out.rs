@@ -75,7 +75,7 @@ impl FanOut {
         let master = |broker: &BrokerData| Some((broker.master()?.to_owned(), broker.cluster.clone()));
         fan_out.other_masters = others.iter().filter_map(master).collect();
         if !cmd.dry_run {
-            fan_out.catalog = cmd.find_catalog(&selected, &fan_out.namesrvs).await;
+            fan_out.catalog = cmd.find_catalog(&selected, &fan_out.namesrvs).await?;
         }
         for broker in &selected {
             fan_out.add_replicas(cmd, broker).await;

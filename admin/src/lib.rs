@@ -32,10 +32,10 @@ use std::rc::Rc;
 use std::str::FromStr;
 
 use serde_json::{Map, Value, json};
-use skylark_core::wire::reason::Reason;
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::wire::WireError;
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::sign::Credentials;
 

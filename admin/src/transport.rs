@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
-use skylark_core::wire::reason::Reason;
 use skylark_core::ids::{ConnId, RequestId};
 use skylark_core::session::{Incoming, Session};
 use skylark_core::wire::codes::{Code, REQUESTS, VERSION_MAPPINGS};
 use skylark_core::wire::front_door::TUNNELED;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::sign::{self, Credentials};
 
@@ -76,7 +76,11 @@ pub struct AdminResponse {
 impl AdminResponse {
     /// Returns the response if its code is `SUCCESS`, and an error otherwise.
     pub fn into_result(self) -> Result<Self, CommandError> {
-        if self.code == Code::SUCCESS { Ok(self) } else { Err(CommandError::Refused(self.code, self.reason, self.error_message)) }
+        if self.code == Code::SUCCESS {
+            Ok(self)
+        } else {
+            Err(CommandError::Refused(self.code, self.reason, self.error_message))
+        }
     }
 
     /// Returns the number in the result's header field.
@@ -137,7 +141,14 @@ impl crate::Invocation {
             let code = Code::REQUEST_CODE_NOT_SUPPORTED;
             let error_message =
                 format!("{address} runs Apache RocketMQ 4, which lacks {}", request_name(request.code()));
-            return Ok(AdminResponse { code, body: Vec::new(), field: None, reason: None, error_message, is_version_4: true });
+            return Ok(AdminResponse {
+                code,
+                body: Vec::new(),
+                field: None,
+                reason: None,
+                error_message,
+                is_version_4: true,
+            });
         }
         send(request).await
     }

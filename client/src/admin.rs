@@ -54,8 +54,7 @@ impl Admin {
             Ok::<_, ClientError>(id)
         })?;
         let _pending = PendingCall { shared, id };
-        let closed_error =
-            || ClientError::new(ErrorKind::Closed, "the client closed before the response arrived");
+        let closed_error = || ClientError::new(ErrorKind::Closed, "the client closed before the response arrived");
         extract(outcome.await.map_err(|_| closed_error())??).ok_or_else(closed_error)
     }
 

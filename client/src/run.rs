@@ -115,7 +115,7 @@ impl RunOptions {
 
     pub(crate) fn check(&self) -> Result<(), ClientError> {
         if self.concurrency == 0 || self.time_limit == Some(Duration::ZERO) {
-            let message = "invalid run options: the concurrency and the time limit must be greater than zero".into();
+            let message = "invalid run options: the concurrency and the time limit must be greater than zero";
             return Err(ClientError::new(ErrorKind::Usage, message));
         }
         Ok(())

@@ -17,12 +17,22 @@ use crate::time::Unix;
 const HOUR_MS: i64 = 3_600_000;
 const DEFAULT_RESERVED_HOURS: u32 = 72;
 
+/// A `fileReservedTime` that still protects messages after a change has shortened it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Grace {
+    pub hours: u32,
+    /// Whether owed messages did not expire.
+    pub keeps_owed: bool,
+}
+
 /// The retention settings, which mirror Apache RocketMQ's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetentionPolicy {
     /// Hours after its last modification at which a segment expires. Java: `fileReservedTime`. If it is unset, a
     /// segment expires after 72 hours, but its owed messages do not.
     pub reserved_hours: Option<u32>,
+    /// The value that `reserved_hours` had before a change shortened it. It still applies during a day of grace.
+    pub grace: Option<Grace>,
     /// Bit mask of the local hours in which expired segments are deleted; bit 0 is midnight. Java: `deleteWhen`.
     /// Default: 04:00.
     pub delete_when: u32,
@@ -51,6 +61,7 @@ impl Default for RetentionPolicy {
     fn default() -> Self {
         Self {
             reserved_hours: None,
+            grace: None,
             delete_when: 1 << 4,
             max_used: 75,
             forced: 85,
@@ -168,7 +179,14 @@ enum DiskPressure {
 impl RetentionPolicy {
     /// Returns the time after its last modification at which a segment expires, in hours.
     pub fn hours(&self) -> u32 {
-        self.reserved_hours.unwrap_or(DEFAULT_RESERVED_HOURS)
+        self.reserved_hours.unwrap_or(DEFAULT_RESERVED_HOURS).max(self.grace.map_or(0, |grace| grace.hours))
+    }
+
+    /// Returns the grace that this policy needs to keep every message that `before` keeps, if any.
+    pub fn grace_after(&self, before: &Self) -> Option<Grace> {
+        let is_shorter = self.reserved_hours.unwrap_or(DEFAULT_RESERVED_HOURS) < before.hours();
+        let keeps_owed = !before.expires_owed();
+        (is_shorter || keeps_owed && self.reserved_hours.is_some()).then(|| Grace { hours: before.hours(), keeps_owed })
     }
 
     /// Returns the same time in ms.
@@ -183,7 +201,7 @@ impl RetentionPolicy {
 
     /// Returns whether the operator has asked for owed messages to expire with their segments.
     pub fn expires_owed(&self) -> bool {
-        self.expires && self.reserved_hours.is_some()
+        self.expires && self.reserved_hours.is_some() && !self.grace.is_some_and(|grace| grace.keeps_owed)
     }
 
     /// Returns whether the operator has asked for owed messages to be deleted when space is short.

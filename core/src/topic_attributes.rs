@@ -144,6 +144,12 @@ pub fn set_recovery(attributes: &mut Vec<(String, String)>, recovery: Option<Rec
     set_attribute(attributes, PREVIOUS_RETENTION, &value.unwrap_or_default());
 }
 
+/// Sets or removes the two attributes of a retention.
+pub fn set_retention(attributes: &mut Vec<(String, String)>, Retention { ms, bytes }: Retention) {
+    set_attribute(attributes, RESERVE_TIME, &ms.map(|ms| (ms / HOUR_MS).to_string()).unwrap_or_default());
+    set_attribute(attributes, RESERVE_BYTES, &bytes.map(|bytes| bytes.to_string()).unwrap_or_default());
+}
+
 /// Returns the text of the two attributes that set a retention.
 pub fn retention_values(attributes: &[(String, String)]) -> [Option<&str>; 2] {
     [RESERVE_TIME, RESERVE_BYTES].map(|name| attributes.iter().find(|(key, _)| key == name).map(|(_, value)| &**value))

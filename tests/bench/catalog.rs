@@ -36,7 +36,7 @@ fn round() -> Figures {
     for n in 0..USERS {
         call(AUTH_CREATE_USER, &[("username", &format!("user-{n}"))], json!({ "password": "secret" }));
     }
-    wait_for("the catalog", TIMEOUT, || run(&cluster, "catalog create").then_some(()));
+    wait_for("the catalog", TIMEOUT, || run(&cluster, "catalog show").then_some(()));
     wait_for_version(&cluster, None, (TOPICS + USERS + 1) as i64);
 
     let elapsed = |name: &str, started: Instant| (name.to_owned(), started.elapsed().as_secs_f64() * 1e3);

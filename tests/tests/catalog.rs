@@ -39,6 +39,12 @@ impl Operator {
         })
     }
 
+    /// Waits until the cluster has adopted a catalog, and makes `owner` its owner.
+    pub fn own(&self, owner: &str) {
+        let is_owned = || Some(self.try_run(&format!("catalog move {owner}"))).filter(|outcome| outcome.code == 0);
+        wait_for("the catalog", TIMEOUT, is_owned);
+    }
+
     fn read(&self, command: &str, broker: &Server) -> String {
         self.run(&format!("{command} -b {}", broker.broker)).stdout
     }
@@ -57,7 +63,7 @@ pub fn two_brokers() -> (Cluster, Operator) {
     let cluster = Cluster::builder().masters(2).shared_settings(USERS).start();
     let operator = Operator(cluster.namesrv.namesrv.clone(), INNER);
     wait_for_status(&operator.0, &format!("--expect broker-0,broker-1 {INNER}"), 0, &[]);
-    operator.run("catalog create broker-0");
+    operator.own("broker-0");
     operator.run("user create app --password first");
     (cluster, operator)
 }
@@ -73,17 +79,12 @@ fn old_cluster_adopts_a_catalog_without_widening_rights() {
         |name, settings| Server::start_role(&dir, "broker", name, &format!("{settings}\nnamesrvAddr={}", operator.0));
     let a = start("a", settings("a"));
     let b = start("b", settings("b"));
-    let has_both =
-        || operator.try_run("catalog create broker-a --dry-run").stdout.contains("message.dedup").then_some(());
-    wait_for("both brokers", TIMEOUT, has_both);
-    assert!(!dir.join("a/config/catalog.json").exists());
-    let before = operator.run("topic describe orders --json").json();
-
-    let created = operator.run("catalog create broker-a").stdout;
-    assert!(created.contains("user early is missing on broker-a"), "{created}");
+    wait_for("the adoption", TIMEOUT, || {
+        operator.try_run("catalog show").stdout.contains("user early is missing on broker-a").then_some(())
+    });
     let overrides = operator.settled(3)["overrides"].to_string();
     assert!(overrides.contains("early") && overrides.contains("orders") && !overrides.contains("alice"), "{overrides}");
-    assert_eq!(operator.run("topic describe orders --json").json(), before);
+    assert!(operator.run("status").stdout.contains("message.dedup"), "the topic still differs");
     assert_eq!(operator.run("consume orders -g billing --count 800").stdout.lines().count(), 800);
 
     let c = start("c", settings("ns") + "\nbrokerName=broker-c");
@@ -345,7 +346,7 @@ fn retiring_the_owner_needs_no_other_command() {
     let mut cluster = Cluster::builder().masters(3).start();
     let operator = Operator(cluster.namesrv.namesrv.clone(), INNER);
     wait_for_status(&operator.0, "--expect broker-0,broker-1,broker-2", 0, &[]);
-    operator.run("catalog create broker-0");
+    operator.own("broker-0");
     operator.settled(4);
     cluster.kill(0);
     operator.settled(3);
@@ -354,12 +355,12 @@ fn retiring_the_owner_needs_no_other_command() {
 }
 
 #[test]
-fn replica_of_a_retired_broker_stays_out_of_the_routes_until_the_name_has_a_leader() {
+fn retired_group_stays_out_of_the_routes_even_with_a_leader() {
     let mut group = Cluster::raft(3);
     let _owner = group.start_broker("owner", "");
     let operator = Operator(group.namesrv.namesrv.clone(), INNER);
     wait_for_status(&operator.0, "--expect g,owner", 0, &[]);
-    operator.run("catalog create owner");
+    operator.own("owner");
     operator.settled(5);
     (0..3).for_each(|id| group.kill(id));
     operator.settled(2);
@@ -368,17 +369,18 @@ fn replica_of_a_retired_broker_stays_out_of_the_routes_until_the_name_has_a_lead
     wait_for("the refusal", TIMEOUT, || group.node(0).stderr().contains("this broker name is retired").then_some(()));
     operator.settled(2);
     group.start(1);
-    operator.settled(4);
+    let has_learned = || (0..2).any(|id| group.node(id).stderr().contains("g was retired")).then_some(());
+    wait_for("the leader to learn of the retirement", TIMEOUT, has_learned);
+    operator.settled(2);
 }
 
 #[test]
-fn status_notes_a_missing_catalog_with_the_command_that_creates_it() {
-    let cluster = Cluster::builder().masters(1).shared_settings(USERS).start();
-    let operator = Operator(cluster.namesrv.namesrv.clone(), INNER);
-    wait_for_status(&operator.0, &format!("--expect broker-0 {INNER}"), 0, &[]);
-    let notes = || operator.run("status --json").json()["notes"].take();
-    let note = notes()[0].take();
-    assert_eq!(note["kind"], "no-catalog");
-    operator.run(note["remedy"].as_str().and_then(|it| it.strip_prefix("run: skylark ")).expect("a command"));
-    assert_eq!(notes(), json!([]));
+fn status_warns_of_a_cluster_with_users_but_no_inner_credentials() {
+    let users = r#"initAuthenticationUser={"username":"admin","password":"admin-secret"}"#;
+    let cluster = Cluster::builder().masters(1).settings(&format!("authenticationEnabled=true\n{users}\n")).start();
+    let operator = Operator(cluster.namesrv.namesrv.clone(), "--access-key admin --secret-key admin-secret");
+    wait_for_status(&operator.0, &format!("--expect broker-0 {}", operator.1), 0, &[]);
+    let note = operator.run("status --json").json()["notes"][0].take();
+    assert_eq!((&note["kind"], &note["severity"]), (&json!("no-catalog"), &json!("warning")));
+    assert!(note["remedy"].to_string().contains("innerClientAuthenticationCredentials"), "{note}");
 }

@@ -188,23 +188,25 @@ fn masters_slaves_and_namesrvs() {
 }
 
 #[test]
-fn stopped_broker_is_missing_until_it_is_forgotten() {
+fn stopped_broker_is_missing_until_it_is_retired() {
     let tmp = TempDir::new();
     let server = Server::start_role(&tmp, "namesrv", "ns", "");
     let namesrv = &server.namesrv;
     let [_a, b, c] = ["a", "b", "c"]
         .map(|name| Server::start_role(&tmp, "broker", name, &format!("namesrvAddr={namesrv}\nbrokerName={name}")));
     wait_for_status(namesrv, "--expect a,b,c", 0, &[]);
+    crate::catalog::Operator(namesrv.clone(), "").own("a");
     run_ok(namesrv, "topic create inbox --type LITE --broker b");
     run_ok(namesrv, "produce inbox hello --lite ann");
-    assert!(run(namesrv, "status --forget b").stderr.contains("is registered"));
     b.kill();
     c.kill();
     wait_for_status(namesrv, "", 3, &["broker-missing"; 2]);
     assert!(run(namesrv, "topic create inbox --type LITE").stderr.contains("already on b"));
     assert!(run(namesrv, "topic lite inbox").stderr.contains("broker b holds the lite topics"));
-    wait_for_status(namesrv, "--forget c", 3, &["broker-missing"]);
-    wait_for_status(namesrv, "--forget b", 0, &[]);
+    run_ok(namesrv, "retire c --yes");
+    run_ok(namesrv, "retire b --yes");
+    run(namesrv, "status --acknowledge");
+    wait_for_status(namesrv, "", 0, &[]);
     run_ok(namesrv, "produce inbox hello --lite ann");
 }
 

@@ -10,6 +10,7 @@ mod backup;
 mod bridge;
 mod cases;
 mod catalog;
+mod catalog_adoption;
 mod cli_apache;
 mod cli_bench;
 mod cli_completions;

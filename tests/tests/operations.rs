@@ -110,7 +110,8 @@ fn push_consumer_of_apache_moves_back_after_an_empty_start() {
     let mut cluster = Cluster::builder().masters(2).start();
     let operator = Operator(cluster.namesrv.namesrv.clone(), INNER);
     wait_for_status(&operator.0, "--expect broker-0,broker-1", 0, &[]);
-    for line in ["catalog create broker-0", "topic create orders --queues 1", "produce orders 1 2 3 4"] {
+    operator.own("broker-0");
+    for line in ["topic create orders --queues 1", "produce orders 1 2 3 4"] {
         operator.run(line);
     }
     wait_for_marks(&cluster, 0, 2);

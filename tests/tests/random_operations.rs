@@ -89,7 +89,6 @@ fn run_seed(seed: u64, previous_release: Option<PathBuf>) {
 struct Features {
     namesrvs: usize,
     users: bool,
-    catalog: bool,
     /// Whether the topics have a retention of their own, and the logs a size limit.
     retention: bool,
     /// Whether the keyed topic has the type FIFO.
@@ -105,7 +104,6 @@ impl Features {
         Self {
             namesrvs: 1 + random.below(2),
             users: !random.one_in(8),
-            catalog: !random.one_in(8),
             retention: random.one_in(2),
             fifo: random.one_in(4),
             tls: random.one_in(8),

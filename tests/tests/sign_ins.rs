@@ -73,7 +73,7 @@ fn inner_credentials_change_one_server_at_a_time() {
         admin("produce orders x");
     };
     check();
-    admin("catalog create");
+    crate::catalog::Operator(namesrv.clone(), ADMIN).settled(4);
     for name in ["inner", "inner2"] {
         admin(&format!("user create {name} --type super --password {name}-secret"));
     }
@@ -111,7 +111,7 @@ fn empty_namesrv_without_a_broker_refuses_the_former_initial_password() {
     let mut cluster = Cluster::builder().masters(1).shared_settings(USERS).start();
     let namesrv = cluster.namesrv.namesrv.clone();
     wait_for_status(&namesrv, ADMIN, 0, &[]);
-    run_ok(&namesrv, &format!("catalog create {ADMIN}"));
+    crate::catalog::Operator(namesrv.clone(), ADMIN).settled(2);
     run_ok(&namesrv, &format!("user update admin --password changed {ADMIN}"));
     cluster.stop(0);
     std::fs::remove_dir_all(cluster.dir.join("namesrv")).expect("remove the NameServer's data");

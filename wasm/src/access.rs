@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use js_sys::{Promise, Reflect};
 use serde::Deserialize;
-use skylark_core::wire::reason::Reason;
 use skylark_core::auth::{
     AccessControl, AuthConfig, Claims, Subject, Token, TokenConfig, TokenSecret, Users, required_claims,
     subject_claims, tokens_disabled,
 };
 use skylark_core::time::Unix;
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::sign::Secret;
 use wasm_bindgen::prelude::*;
@@ -71,7 +71,9 @@ impl Access {
 
     /// Verifies a token's signature and claims, and checks that it is not revoked.
     pub(crate) async fn verify_token(&self, jwt: &str) -> Result<Token, Refusal> {
-        self.check_token(jwt).await.map_err(|refusal| Refusal { reason: refusal.reason, ..self.refusal(refusal.code, &refusal.remark) })
+        self.check_token(jwt)
+            .await
+            .map_err(|refusal| Refusal { reason: refusal.reason, ..self.refusal(refusal.code, &refusal.remark) })
     }
 
     async fn check_token(&self, jwt: &str) -> Result<Token, Refusal> {

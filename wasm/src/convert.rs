@@ -27,7 +27,16 @@ pub(crate) struct ErrorInfo<'a> {
 impl ErrorInfo<'_> {
     /// Returns a JavaScript error object for invalid use of the API.
     pub(crate) fn usage(message: &str) -> JsValue {
-        ErrorInfo { kind: "usage", code: -1, code_name: "USAGE", message, retryable: false, reason: None, stored_on: None }.to_js()
+        ErrorInfo {
+            kind: "usage",
+            code: -1,
+            code_name: "USAGE",
+            message,
+            retryable: false,
+            reason: None,
+            stored_on: None,
+        }
+        .to_js()
     }
 
     /// Creates the JavaScript object. The properties are set without `serde_wasm_bindgen`, which would make the client's module 3 KB larger.

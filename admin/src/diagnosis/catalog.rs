@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use skylark_core::config::shared::is_shared;
 use skylark_core::ordered::OrdMap;
 use skylark_core::wire::body::BrokerData;
 use skylark_core::wire::body::catalog::{CatalogStatus, Kind, PASSWORDS_DIFFER, Row};
+use skylark_core::wire::reason::Reason;
 
 use super::differences::{CHANGE_DELAY, servers_by_cluster};
 use super::survey::{Namesrv, ReplicaSet};
@@ -39,7 +41,7 @@ pub async fn collect(
         let id = prevailing(&on_namesrvs.collect::<Vec<_>>()).map(|status| &status.stamp.head.id);
         let own = copies.iter().flat_map(|copy| &copy.status).filter(|it| id.is_none_or(|id| it.stamp.head.id == *id));
         let Some(status) = prevailing(&own.collect::<Vec<_>>()).cloned() else {
-            notes.extend(missing_catalog(cluster, &copies, sets));
+            notes.extend(missing_catalog(cluster, &copies));
             continue;
         };
         if copies.iter().any(|copy| copy.problem(&status).is_some()) {
@@ -64,20 +66,14 @@ fn is_namesrv(server: &Server) -> bool {
 }
 
 /// Returns the note for a cluster without a catalog, unless a server does not support one.
-fn missing_catalog(cluster: &str, copies: &[CatalogCopy], sets: &[ReplicaSet]) -> Option<Problem> {
+fn missing_catalog(cluster: &str, copies: &[CatalogCopy]) -> Option<Problem> {
     let statuses: Vec<_> = copies.iter().map(|copy| copy.status.as_ref().ok()).collect::<Option<_>>()?;
-    let candidates = sets.iter().filter(|set| set.cluster == cluster && set.master().is_some());
-    let owner = &candidates.rev().max_by_key(|set| set.brokers.len())?.name;
     let message = format!("cluster {cluster} has no catalog, so new and returning servers miss its users and settings");
-    let first = if statuses.iter().any(|status| status.error.is_some()) {
-        "set the same innerClientAuthenticationCredentials on all servers, then "
-    } else if sets.iter().filter_map(ReplicaSet::master).any(|(_, it)| it.setting("createCatalog") == Some(true)) {
-        "wait a few seconds for a broker with createCatalog=true to create it, or "
-    } else {
-        ""
-    };
-    let remedy = format!("{first}run: skylark catalog create {owner}");
-    Some(Problem::degraded("no-catalog", cluster, message, remedy).with_health(Health::Healthy))
+    let note = |remedy| Problem::degraded("no-catalog", cluster, message, remedy).with_health(Health::Healthy);
+    Some(match statuses.iter().find_map(|status| status.error.as_deref()) {
+        Some(error) => note(error).into_warning(),
+        None => note("start and upgrade every NameServer; a master then creates the catalog within seconds"),
+    })
 }
 
 pub fn check(CatalogSurvey { view, copies, overrides }: &CatalogSurvey, problems: &mut Vec<Problem>) {
@@ -139,7 +135,8 @@ impl CatalogSurvey {
         // The catalog cannot unify the items of a broker that has yet to join it.
         let must_join = |status: &CatalogStatus| {
             status.stamp.head.id != self.view.status.stamp.head.id
-                && status.error.as_ref().is_some_and(|error| error.contains("catalog join"))
+                && status.error.as_ref().and_then(|text| Reason::named_or_from_text(status.reason.as_deref(), text))
+                    == Some(Reason::MustJoin)
         };
         let mut masters = self.copies.iter().filter(|copy| copy.server.role == ServerRole::Master);
         if let Some(copy) = masters.find(|copy| copy.status.as_ref().is_ok_and(must_join)) {
@@ -176,6 +173,9 @@ pub fn override_remedy(view: &CatalogView, row: &Row) -> String {
         return format!(
             "unless this is deliberate, update the topic on all brokers; to compare them, run: skylark topic describe {name}"
         );
+    }
+    if row.kind == Kind::Setting && is_shared(&row.name) {
+        return "upgrade all brokers, which then use the cluster's value".into();
     }
     if row.kind == Kind::Setting && row.name == "brokerPermission" {
         return "to return all brokers to service, run: skylark admin updateBrokerConfig -k brokerPermission -v 6"

@@ -16,6 +16,7 @@ mod probe;
 mod problem;
 pub mod replication;
 pub mod servers;
+mod settings;
 pub mod survey;
 #[cfg(test)]
 mod tests;
@@ -76,6 +77,7 @@ pub fn diagnose(survey: &Survey) -> Diagnosis {
         }
         differences::check(cluster, &comparison, survey, &mut problems);
     }
+    settings::check(survey, &mut problems);
     for found in survey.catalogs.values() {
         catalog::check(found, &mut problems);
     }

@@ -1,7 +1,7 @@
 //! Sends single requests, and distinguishes a server that is down from one that refuses the user.
 
-use skylark_core::wire::reason::Reason;
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::request::Request;
 
 use crate::{AdminResponse, CommandError, Invocation};

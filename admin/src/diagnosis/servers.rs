@@ -42,6 +42,8 @@ pub(super) fn check_namesrvs(namesrvs: &[Namesrv], problems: &mut Vec<Problem>) 
         let missing: Vec<_> =
             missing.map(|broker| format!("{} (ID {}) at {}", broker.name, broker.id, broker.address)).collect();
         let missing_topics = own_topics.iter().flat_map(|own| topics.iter().filter(|topic| !own.contains(**topic)));
+        // Each replica creates one of these for itself, depending on its configuration.
+        let missing_topics = missing_topics.filter(|topic| !["TBW102", "SELF_TEST_TOPIC"].contains(&topic.as_str()));
         let missing_topics: Vec<_> = missing_topics.map(ToString::to_string).collect();
         let (noun, missing, remedy) = match (missing.is_empty(), missing_topics.is_empty()) {
             (true, true) => continue,

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use futures::future::{join, join3, join4};
 use serde_json::Value;
-use skylark_core::wire::reason::Reason;
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::bridge::BridgeStatus;
 use skylark_core::wire::body::edge::{Edge, EdgeList};
 use skylark_core::wire::body::losses::{Loss, LossTable};
 use skylark_core::wire::body::{ClusterInfo, KeyValues, TopicList, TopicRoute, placement};
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::request::{Admin, BridgeRequest, Namesrv as NamesrvRequest, Request};
 
 use super::catalog::{self, CatalogSurvey};

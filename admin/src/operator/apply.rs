@@ -32,7 +32,9 @@ impl Cluster {
         // A broker that is down may have a topic that looks new.
         self.require_absent().await;
         self.check_failures()?;
-        let failed = |kind: &str, name: &str, error: CommandError| error.reworded(format!("cannot apply {kind} {name}: {error}"));
+        let failed = |kind: &str, name: &str, error: CommandError| {
+            error.reworded(format!("cannot apply {kind} {name}: {error}"))
+        };
         for topic in &all.topics {
             changes.extend(self.apply_topic(topic).await.map_err(|error| failed("topic", &topic.name, error))?);
         }

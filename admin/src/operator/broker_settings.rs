@@ -1,9 +1,11 @@
-//! Reads the settings of running brokers.
+//! Reads and changes the settings of running brokers.
 
-use skylark_core::wire::request::{Admin, Request};
+use skylark_core::wire::request::{Admin, Body, Request};
 
-use super::Cluster;
+use super::{Cluster, Result};
+use crate::Invocation;
 use crate::cluster::properties;
+use crate::fan_out::{FanOut, Scope, Target};
 
 #[derive(Clone, Debug)]
 pub struct BrokerSetting {
@@ -15,6 +17,11 @@ pub struct BrokerSetting {
 }
 
 impl Cluster {
+    /// Changes settings on all brokers. Returns the running brokers, which have the change.
+    pub async fn set_broker_settings(&self, changes: &[(String, String)]) -> Result<Vec<String>> {
+        self.cmd.set_broker_settings(changes).await
+    }
+
     /// Returns the settings that are in force on each broker.
     pub async fn broker_settings(&self) -> Vec<BrokerSetting> {
         let request = Request::Admin(Admin::Config);
@@ -31,5 +38,33 @@ impl Cluster {
             }
         }
         settings
+    }
+}
+
+impl Invocation {
+    /// Changes settings on all selected brokers, or none of the settings. Returns the brokers that have the change.
+    pub(crate) async fn set_broker_settings(&self, changes: &[(String, String)]) -> Result<Vec<String>> {
+        let lines: Vec<_> = changes.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
+        let text = lines.concat();
+        let request = Request::Admin(Admin::UpdateConfig { properties: Body(text.as_bytes()) });
+        let mut fan_out = FanOut::to_brokers(self).await?;
+        let mut reached = Vec::new();
+        fan_out.use_catalog(self, Scope::Settings).await?;
+        for Target { name, address } in std::mem::take(&mut fan_out.targets) {
+            match fan_out.send(self, &address, &request).await {
+                Ok(()) => reached.push(name),
+                Err(error) => fan_out.miss(name, error),
+            }
+        }
+        let keys: Vec<_> = changes.iter().map(|(key, _)| &**key).collect();
+        fan_out.finish(self, &format!("the change of {}", keys.join(", ")), &mut reached).await?;
+        for (key, value) in changes {
+            if key == "fileReservedTime" && value != "default" || key == "cleanFileForciblyEnable" && value == "true" {
+                self.note(format!(
+                    "warning: with {key}={value}, a broker also deletes unread messages; the value `default` keeps them"
+                ));
+            }
+        }
+        Ok(reached)
     }
 }

@@ -8,7 +8,7 @@ use skylark_core::wire::body::catalog::{CatalogStatus, Entry, Kind, Row, Text};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Body, CatalogRequest, Namesrv, Request};
 
-use super::{Broker, Cluster, Result, Server, ServerRole, join_all};
+use super::{Broker, Cluster, Result, Server, join_all};
 use crate::{CatalogView, CommandError};
 
 /// The name under which a failure to change the catalog is recorded.
@@ -52,9 +52,9 @@ impl CatalogCopy {
 }
 
 impl Cluster {
-    /// Returns the cluster's catalog, if it has one.
+    /// Returns the cluster's catalog, if it has one. A failed lookup is recorded as a failure.
     pub async fn catalog(&self) -> Option<CatalogView> {
-        self.cmd.find_catalog(&self.registered, &self.namesrvs).await
+        self.record(CATALOG, self.cmd.find_catalog(&self.registered, &self.namesrvs).await).flatten()
     }
 
     /// Returns the catalog if an operation applies to the whole cluster, and not to selected brokers.
@@ -80,42 +80,25 @@ impl Cluster {
         self.cmd.catalog_rows(view, None).await
     }
 
-    /// Checks that every server of a cluster without a catalog is running and can follow one.
-    pub async fn check_catalog_support(&self) -> Result<()> {
-        let refuse = |cause: String| Err(CommandError::Failed(format!("cannot create the catalog: {cause}")));
-        let copies = self.catalog_copies(None).await?;
-        let is_shared = copies.iter().any(|copy| copy.server.role == ServerRole::SharedNamesrv);
-        if let Some(name) = self.departed_brokers().await.first().filter(|_| !is_shared) {
-            return refuse(format!("{name} is down; start it, or retire it with `skylark retire`"));
-        }
-        let problem =
-            |copy: &CatalogCopy| Some(format!("{}: {}", copy.server.name, copy.problem(&CatalogStatus::default())?));
-        copies.iter().find_map(problem).map_or(Ok(()), refuse)
-    }
-
-    /// Makes `broker` the owner of the catalog, and creates the catalog if there is none.
-    pub async fn assign_catalog(&self, broker: &str) -> Result<()> {
+    /// Makes `broker` the owner of the catalog.
+    pub async fn assign_catalog(&self, view: &CatalogView, broker: &str) -> Result<()> {
         let address = self.master_address(broker)?;
-        if let Some(view) = self.catalog().await {
-            let status = self.cmd.catalog_status(address, "", Some(view.status.stamp.version)).await;
-            // A broker that has the current rows gets them from some NameServer, even if another one refuses it.
-            let status = status.map(|status| CatalogStatus { error: None, ..status });
-            let copy = CatalogCopy { server: Server::broker(broker, 0, address), status };
-            let is_retired = view.is_retired(broker);
-            if let Some(problem) = copy.problem(&view.status).or_else(|| is_retired.then(|| "it is retired".into())) {
-                return Err(CommandError::Failed(format!("{broker} cannot own the catalog: {problem}")));
-            }
+        let status = self.cmd.catalog_status(address, "", Some(view.status.stamp.version)).await;
+        // A broker that has the current rows gets them from some NameServer, even if another one refuses it.
+        let status = status.map(|status| CatalogStatus { error: None, ..status });
+        let copy = CatalogCopy { server: Server::broker(broker, 0, address), status };
+        let is_retired = view.is_retired(broker);
+        if let Some(problem) = copy.problem(&view.status).or_else(|| is_retired.then(|| "it is retired".into())) {
+            return Err(CommandError::Failed(format!("{broker} cannot own the catalog: {problem}")));
         }
-        let names: Vec<&str> = self.registered.iter().map(|broker| &*broker.name).collect();
-        self.write_catalog(address, &Request::Catalog(CatalogRequest::Assign { brokers: &names.join(";"), join: None }))
-            .await
+        self.write_catalog(address, &Request::Catalog(CatalogRequest::Assign { join: None })).await
     }
 
-    /// Makes a broker with its own topics, users or catalog follow the cluster's catalog.
+    /// Makes a broker with another catalog follow the cluster's.
     pub async fn join_catalog(&self, view: &CatalogView, broker: &str) -> Result<()> {
         let address = self.master_address(broker)?;
         let stamp = &view.status.stamp;
-        let request = Request::Catalog(CatalogRequest::Assign { brokers: "", join: Some(&stamp.head.id) });
+        let request = Request::Catalog(CatalogRequest::Assign { join: Some(&stamp.head.id) });
         let replicas = self.registered.iter().filter(|it| it.name == broker).flat_map(|it| &it.addresses);
         for (_, address) in replicas {
             self.cmd.send_change(address, &request).await?;
@@ -133,7 +116,7 @@ impl Cluster {
     pub(super) async fn hand_over_catalog(&self, broker: &str, successor: Option<&str>) -> Result<Option<String>> {
         let Some(view) = self.catalog().await.filter(|view| view.owner() == broker) else { return Ok(None) };
         let owner = view.successor(successor)?;
-        self.assign_catalog(owner).await?;
+        self.assign_catalog(&view, owner).await?;
         Ok(Some(format!("{owner} now owns the catalog")))
     }
 

@@ -299,8 +299,8 @@ impl Cluster {
                     .run_drain_step(broker, &DrainStep { since: now.0, broker: plan.broker.clone(), ..step })
                     .await
                 {
-                    Ok(_) | Err(CommandError::Refused(Code::TOPIC_NOT_EXIST | Code::REQUEST_CODE_NOT_SUPPORTED, ..)) => {
-                    }
+                    Ok(_)
+                    | Err(CommandError::Refused(Code::TOPIC_NOT_EXIST | Code::REQUEST_CODE_NOT_SUPPORTED, ..)) => {}
                     Err(error) => return Err(error),
                 }
             }

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 use skylark_core::topic_attributes::TopicPolicy;
+use skylark_core::wire::body::catalog::Kind;
 use skylark_core::wire::body::storage::{
     LOG_LIMIT, REPLICA_INCOMPLETE, REPLICA_UNSUPPORTED, RETENTION_UNKNOWN, SYSTEM_TOPIC, TopicStorage,
 };
@@ -25,6 +26,25 @@ impl Cluster {
     /// Returns the storage of a topic for each of `states`, or `None` where the broker does not report it.
     pub async fn topic_storage(&self, states: &[TopicState]) -> Vec<Option<TopicStorage>> {
         join_all(states.iter().map(|state| self.read_storage(&state.broker, &state.config))).await
+    }
+
+    /// Refuses a plan that gives only some of a topic's brokers another retention, unless the cluster has no catalog.
+    pub async fn check_retention_scope(&self, plan: &[TopicUpdate]) -> Result<()> {
+        let Some(TopicUpdate { after, .. }) = plan.first().filter(|it| !it.after.name.starts_with(DLQ_PREFIX)) else {
+            return Ok(());
+        };
+        let Some(view) = self.catalog().await else { return Ok(()) };
+        let retention = TopicPolicy::of(&after.attributes).retention();
+        let rows = self.cmd.catalog_rows(&view, Some((Kind::Topic, &after.name))).await?;
+        let is_planned = |name: &str| plan.iter().any(|update| update.broker.name == name);
+        let mut hosts = rows.iter().flat_map(|row| row.hosts());
+        match hosts.find(|(name, value)| !is_planned(name) && value.retention() != Some(retention)) {
+            Some((other, _)) => Err(CommandError::Usage(format!(
+                "topic {} has one retention on all brokers, and is also on {other}; change the retention without --broker",
+                after.name
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Warns about each broker that cannot honor the retention of an applied plan.

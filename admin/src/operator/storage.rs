@@ -3,9 +3,9 @@
 //! The neighbors come from the ConsumeQueues of the other topics, so each topic's permissions apply, and Apache's broker
 //! can answer too.
 
-use skylark_core::wire::reason::Reason;
 use skylark_core::record::Record;
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::request::{Admin, QueueRef, Request};
 
 use super::{Broker, Cluster, Result, join_all, parse_records};

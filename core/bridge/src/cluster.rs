@@ -13,7 +13,6 @@ use alloc::sync::Arc;
 use skylark_client_core::raw::RawBody;
 use skylark_client_core::vec_map::VecMap;
 use skylark_client_core::{Client, ClientConfig, ClientError, ErrorKind, Event};
-use skylark_core::wire::reason::Reason;
 use skylark_core::ids::{ConnAddrs, ConnId, LinkId, RequestId};
 use skylark_core::machine::{Machine, NoSlice};
 use skylark_core::output::Output;
@@ -21,7 +20,7 @@ use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::body::bridge::BridgeState;
 use skylark_core::wire::codes::Code;
-use skylark_core::wire::names::READER_GROUP;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::request::{Request, pull_flag};
 use skylark_core::wire::response::Response;
 
@@ -379,8 +378,7 @@ impl Cluster {
             self.fail(now, ticket, fault, retry_at);
         }
         for address in lost {
-            let error =
-                ClientError::new(ErrorKind::Connect, format!("the connection to {address} closed"));
+            let error = ClientError::new(ErrorKind::Connect, format!("the connection to {address} closed"));
             let (fault, retry_at) = self.back_off(now.mono, &address, &error);
             self.notices.push_back(Notice::Disconnected { address, fault, retry_at });
         }

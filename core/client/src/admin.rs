@@ -218,8 +218,7 @@ impl Client {
                 AdminStep::Namesrv | AdminStep::Lookup => "the NameServer".to_string(),
                 AdminStep::Broker(name) => format!("broker '{name}'"),
             };
-            let error = refused(
-                &format!("{server} refused to {}", describe_request(&call.request)), response);
+            let error = refused(&format!("{server} refused to {}", describe_request(&call.request)), response);
             match step {
                 AdminStep::Broker(_) => self.merge_admin_result(now, id, Err(error)),
                 _ if response.code == Code::SYSTEM_BUSY => self.on_admin_failed(now, id, step.clone(), attempt, error),

@@ -5,10 +5,10 @@
 
 use core::fmt;
 
-use skylark_core::wire::reason::Reason;
 use skylark_core::prelude::*;
 use skylark_core::record::RecordError;
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reason::Reason;
 
 use super::message::MessageQueue;
 
@@ -169,7 +169,10 @@ pub(super) fn no_namesrv(last: &ClientError) -> ClientError {
     if last.kind == ErrorKind::Token {
         return last.clone();
     }
-    ClientError { reason: last.reason, ..ClientError::new(ErrorKind::NoNameServer, format!("no NameServer is reachable: {last}")) }
+    ClientError {
+        reason: last.reason,
+        ..ClientError::new(ErrorKind::NoNameServer, format!("no NameServer is reachable: {last}"))
+    }
 }
 
 pub(super) fn no_broker(queue: &MessageQueue) -> ClientError {

@@ -570,7 +570,10 @@ impl Machine for Client {
                 Reply::Done
             }
             Request::Admin(Admin::RunningInfo { group, .. }) => self.running_info(group),
-            _ => Reply::Refused(Refusal::new(Code::REQUEST_CODE_NOT_SUPPORTED, "the client does not support this request")),
+            _ => Reply::Refused(Refusal::new(
+                Code::REQUEST_CODE_NOT_SUPPORTED,
+                "the client does not support this request",
+            )),
         };
         if !call.oneway {
             self.connections.outputs.push_back(Output::Reply { call, reply });

@@ -6,12 +6,12 @@
 use alloc::sync::Arc;
 use core::net::{Ipv4Addr, SocketAddr};
 
-use skylark_core::wire::reason::Reason;
 use skylark_core::ids::{ConnId, LogPos};
 use skylark_core::machine::NoSlice;
 use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::ProducerRequest;
 use skylark_core::wire::response::Response;

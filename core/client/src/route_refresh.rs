@@ -128,8 +128,7 @@ impl Client {
                 ),
             )
         } else {
-            refused(
-                &format!("the NameServer refused the route request for topic '{topic}'"), response)
+            refused(&format!("the NameServer refused the route request for topic '{topic}'"), response)
         };
         if response.code == Code::SYSTEM_BUSY {
             return self.on_route_failed(now, topic, default, attempt, &error);

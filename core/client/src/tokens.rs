@@ -11,11 +11,11 @@
 
 use core::fmt;
 
-use skylark_core::wire::reason::Reason;
 use skylark_core::ids::ConnId;
 use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::response::Response;
 
 use super::error::{ClientError, ErrorKind};

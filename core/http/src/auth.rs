@@ -11,18 +11,17 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, StatusCode};
-use skylark_core::wire::reason::Reason;
 use skylark_core::auth::{AWAITS_USERS, AccessControl, Principal, Token};
 use skylark_core::ids::RequestId;
 use skylark_core::time::Unix;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::frame::{Frames, MAX_FRAME};
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::sign::{self, Credentials};
 
 use crate::ApiError;
-
 
 /// The driver's part in authenticating one request.
 #[allow(async_fn_in_trait, reason = "drivers use concrete types, so the compiler infers whether a future is Send")]

@@ -2,7 +2,6 @@
 
 use alloc::sync::Arc;
 
-use skylark_core::wire::reason::Reason;
 use skylark_core::auth::AccessControl;
 use skylark_core::backend::{StoreRequest, Table};
 use skylark_core::ids::{Call, LogPos};
@@ -13,6 +12,7 @@ use skylark_core::time::Now;
 use skylark_core::wire::body::placement::WRITE;
 use skylark_core::wire::body::{KeyValues, TopicList, TopicRoute, encode_topics};
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::{GenericResponse, Refusal, Reply};
 use skylark_core::wire::request::{Auth, Namesrv};
 use skylark_core::wire::types::DataVersion;

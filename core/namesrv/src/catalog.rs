@@ -9,13 +9,14 @@ use alloc::sync::Arc;
 use skylark_core::auth::{AccessControl, Users};
 use skylark_core::backend::Table;
 use skylark_core::catalog::{self, Catalog, HAS_CATALOG, MAX_STATUS_WAITERS, STATUS_WAIT_MS, WATCH_MS, seal};
+use skylark_core::config::shared::{SHARED_SETTINGS, is_shared};
 use skylark_core::ids::{Call, ConnId};
 use skylark_core::ordered::OrdMap;
 use skylark_core::output::Output;
 use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::body::catalog::{
-    CatalogStatus, Kind, Report, ReportItem, Row, StoreMark, SyncRequest, SyncResponse,
+    CatalogStatus, Claim, Head, Kind, Report, ReportItem, Row, StoreMark, SyncRequest, SyncResponse,
 };
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::{Refusal, Reply};
@@ -31,6 +32,7 @@ const MAX_CATALOGS: usize = 256;
 /// Maximum length of a cluster name, a cluster ID or an owner's name, in bytes.
 const MAX_NAME_BYTES: usize = 1024;
 const MAX_STORE_ID_BYTES: usize = 64;
+const MAX_OFFER_BYTES: usize = 16;
 /// Maximum size of an exchange that waits for probes. A broker's first exchange has no rows.
 const MAX_HELD_BYTES: usize = 8 << 10;
 
@@ -39,6 +41,8 @@ const MAX_HELD_BYTES: usize = 8 << 10;
 pub(super) struct Catalogs {
     /// By cluster name.
     copies: OrdMap<String, Catalog>,
+    /// The head that each cluster without a catalog will get. A claim lasts until the catalog exists.
+    claims: OrdMap<String, Head>,
     followers: OrdMap<ConnId, Follower>,
     /// The exchanges that wait for probes, each with its signer and body; see [`NameServer::must_await_probes`].
     held: OrdMap<ConnId, (Call, Option<String>, Vec<u8>)>,
@@ -61,8 +65,9 @@ struct Follower {
     has_news: bool,
     /// Whether the masters have been probed for this broker.
     has_probed: bool,
-    /// Whether the broker had rows at its last exchange.
-    has_rows: bool,
+    /// The version of the broker's copy at its last exchange, which is 0 without rows.
+    version: i64,
+    offers: Vec<(String, String)>,
     /// The broker's report, with its serial number on this NameServer and the size of its message.
     report: Option<(u64, usize, Report)>,
     /// If the broker is the owner, the serial number of the last report that it has received.
@@ -101,6 +106,20 @@ impl Catalogs {
         reports.chain(self.copies.values().map(Catalog::bytes)).sum()
     }
 
+    /// Keeps a proposal if it is the first, or a lower one that another NameServer has. Returns the claim that holds.
+    fn claim(&mut self, cluster: &str, proposal: Option<&Claim>) -> Option<Head> {
+        let is_accepted = |Claim { head, is_seen }: &&Claim| match self.claims.get(cluster) {
+            _ if head.id.is_empty() || head.id.len() + head.owner.len() > MAX_NAME_BYTES => false,
+            Some(held) => *is_seen && head.id < held.id,
+            None => self.claims.len() < MAX_CATALOGS,
+        };
+        if let Some(Claim { head, .. }) = proposal.filter(is_accepted) {
+            self.claims.insert(cluster.into(), head.clone());
+            self.announce(cluster, |_| true);
+        }
+        self.claims.get(cluster).cloned()
+    }
+
     fn announce(&mut self, cluster: &str, to: impl Fn(&Follower) -> bool) {
         for follower in self.followers.values_mut().filter(|follower| follower.cluster == cluster) {
             follower.has_news |= to(follower);
@@ -137,12 +156,18 @@ impl NameServer {
         Ok(reply.map(Reply::Body))
     }
 
-    /// Refuses a replica that missed its broker's retirement. In the routes, it would take keys that no master serves.
-    pub(super) fn check_not_retired(&self, broker: &RegisterBroker) -> Result<(), Refusal> {
-        if broker.id == 0 || !self.is_retired(&broker.cluster, &broker.name) || self.routes.has_broker(&broker.name) {
+    /// Refuses a broker that missed its retirement. A master learns of it from the catalog, and a new store can then
+    /// register under the name. A replica would take keys that no master serves.
+    pub(super) fn check_not_retired(&self, conn: ConnId, broker: &RegisterBroker) -> Result<(), Refusal> {
+        let row = self.catalog(&broker.cluster).and_then(|copy| copy.get(Kind::Broker, &broker.name));
+        let Some(row) = row.filter(|row| catalog::is_retirement(row) && !self.routes.has_broker(&row.name)) else {
+            return Ok(());
+        };
+        let version = self.catalogs.followers.get(&conn).map_or(0, |follower| follower.version);
+        if broker.id == 0 && (version == 0 || version >= row.version) {
             return Ok(());
         }
-        let reason = "this broker name is retired; stop this replica, or to use the name again, start its master or a majority of its Raft group";
+        let reason = "this broker name is retired; stop this broker, or to use the name again, start its master with an empty store";
         Err(Refusal::new(Code::ILLEGAL_OPERATION, reason))
     }
 
@@ -236,13 +261,24 @@ impl NameServer {
             return Ok(None);
         }
         let follower = self.catalogs.followers.entry(conn).or_default();
-        follower.has_rows = request.stamp.version > 0;
+        follower.version = request.stamp.version;
+        request.offers.retain(|(key, value)| is_shared(key) && value.len() <= MAX_OFFER_BYTES);
+        request.offers.truncate(SHARED_SETTINGS.len());
+        let has_new_offers = core::mem::replace(&mut follower.offers, request.offers.clone()) != request.offers;
         let is_first = core::mem::replace(&mut follower.cluster, cluster.clone()).is_empty();
-        if is_first {
-            // A broker may be waiting to create the catalog until all others support one.
+        if is_first || has_new_offers {
+            // A broker may be waiting to create the catalog until all others support one. The owner needs the offers.
             self.catalogs.announce(cluster, |_| true);
         }
         let mut response = SyncResponse { registered: self.following_brokers(cluster), ..SyncResponse::default() };
+        // A provisional catalog stays until the first rows of the older one arrive.
+        let yields = self.yields_to(&request);
+        if yields && !request.rows.is_empty() {
+            self.catalogs.copies.remove(cluster);
+        } else if yields {
+            response.stamp.head = head.clone();
+            return Ok(Some(seal::seal(secret.as_ref(), response.encode())));
+        }
         let is_foreign = !head.id.is_empty() && self.catalog(cluster).is_some_and(|copy| copy.head().id != head.id);
         if let Some((copy, after)) = self.catalog(cluster).zip(request.after).filter(|_| !is_foreign) {
             (response.rows, response.next) = copy.page(after, with_users);
@@ -250,12 +286,18 @@ impl NameServer {
         if self.catalog(cluster).is_none() && request.rows.is_empty() {
             // A copy starts with its first rows. A broker with an empty store would take a bare head for the whole catalog.
             response.stamp.head = head.clone();
-            if self.catalogs.followers.values().any(|follower| follower.cluster == *cluster && follower.has_rows) {
+            if self.catalogs.followers.values().any(|follower| follower.cluster == *cluster && follower.version > 0) {
                 response.registered = None;
             }
+            response.departed = self.departed.names(cluster).map(String::from).collect();
+            response.claim = self.catalogs.claim(cluster, request.claim.as_ref());
         } else if !is_foreign && !head.id.is_empty() {
             self.merge_catalog(&request);
             response.report = self.exchange_reports(conn, &request, body.len());
+            if request.is_owner {
+                let followers = self.catalogs.followers.values().filter(|follower| follower.cluster == *cluster);
+                response.offers = followers.flat_map(|follower| follower.offers.clone()).collect();
+            }
             self.record_store(conn, &request);
             self.record_lockouts(&request);
             response.lockouts = self.pending_lockouts(cluster);
@@ -278,6 +320,15 @@ impl NameServer {
             response.masters.push((identity.name.clone(), store.map(|(_, mark)| mark.id.clone()).unwrap_or_default()));
         }
         Ok(Some(seal::seal(secret.as_ref(), response.encode())))
+    }
+
+    /// Returns whether the cluster's catalog was created by replacements of lost stores, and the sender has the original.
+    fn yields_to(&self, SyncRequest { cluster, broker, stamp, members, .. }: &SyncRequest) -> bool {
+        self.catalog(cluster).is_some_and(|copy| {
+            copy.head().may_yield_to(&stamp.head, self.now.wall)
+                && stamp.version > 0
+                && copy.brokers().all(|name| name != broker && members.iter().any(|member| member == name))
+        })
     }
 
     /// A store of this cluster that arrives under a new name is a clone if its former name still runs, and is otherwise
@@ -386,6 +437,7 @@ impl NameServer {
     }
 
     fn merge_catalog(&mut self, request: &SyncRequest) {
+        self.catalogs.claims.remove(&request.cluster);
         let copy = self.catalogs.copies.entry(request.cluster.clone()).or_default();
         let has_new_head = copy.merge_head(&request.stamp.head);
         let merged: Vec<&Arc<Row>> = request.rows.iter().filter(|row| copy.merge(row)).collect();
@@ -434,7 +486,7 @@ impl NameServer {
     pub(super) fn expect_topics(&mut self, cluster: &str) {
         let Some(copy) = self.catalogs.copies.get(cluster).filter(|_| HAS_CATALOG) else { return };
         for live in self.live.values().filter(|live| live.identity.cluster == cluster && live.identity.id == 0) {
-            if !self.catalogs.followers.get(&live.conn).is_some_and(|follower| follower.has_rows) {
+            if self.catalogs.followers.get(&live.conn).is_none_or(|follower| follower.version == 0) {
                 copy.rows(Kind::Topic).for_each(|row| self.routes.expect_topic(&live.identity.name, row));
             }
         }

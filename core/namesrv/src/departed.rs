@@ -74,6 +74,11 @@ impl Departed {
         self.0.push(Entry { identity, address: address.into(), at: now.wall, expires_at, reason });
     }
 
+    /// Returns the broker names of a cluster's entries.
+    pub fn names<'a>(&'a self, cluster: &'a str) -> impl Iterator<Item = &'a str> {
+        self.0.iter().filter(move |entry| entry.identity.cluster == cluster).map(|entry| &*entry.identity.name)
+    }
+
     /// Corrects the reason of a Raft leader that lost its registration to a successor, and has since left.
     pub fn set_reason(&mut self, address: &str, reason: Reason) {
         let is_displaced = |entry: &&mut Entry| entry.address == address && matches!(entry.reason, Reason::Expired);

@@ -205,7 +205,7 @@ impl NameServer {
             broker.topics.iter().map(|topic| &*topic.name),
         )?;
         self.check_name(now.mono, broker)?;
-        self.check_not_retired(broker)?;
+        self.check_not_retired(conn, broker)?;
         let displaced = self.routes.holder(&broker.name, broker.id).filter(|holder| *holder != broker.address);
         let displaced = displaced.map(String::from);
         let outcome = self.routes.register(broker, self.config.delete_unregistered)?;

@@ -51,6 +51,20 @@ impl NameServer {
                 now.ms_since(live.last_seen_at) <= NAME_HOLD_MS && !is_silent
             })
         };
+        // A restored group has later terms than the original, and would depose its leader.
+        let original = self.routes.other_generation(new).find(|address| is_alive(address));
+        if let Some((address, live)) = original.and_then(|address| self.live.get_key_value(address)) {
+            let reason = format!(
+                "another Raft group named {} is running at {}, and one of the two is a restored copy; stop the group that \
+                 must not serve, or give it its own NameServer",
+                new.name.escape_debug(),
+                address.escape_debug()
+            );
+            if self.pending_probe(live).is_none() {
+                self.probe(now, live.conn);
+            }
+            return Err(Refusal::new(Code::SYSTEM_ERROR, reason));
+        }
         let id = new.id;
         let state_version = new.version.state_version;
         let is_same = |old: &&NameConflict| old.name == new.name && (old.id, old.state_version) == (id, state_version);

@@ -206,6 +206,16 @@ impl Routes {
         format_replaced(&entries)
     }
 
+    /// Returns the addresses of the Raft nodes that have the name of `new`, but belong to another generation of its group.
+    pub fn other_generation<'a>(&'a self, new: &'a RegisterBroker) -> impl Iterator<Item = &'a str> {
+        let replicas = self.brokers.get(&new.name).into_iter().flat_map(|broker| broker.addresses.values());
+        let differs = |replica: &&BrokerAddr| {
+            let generations = replica.version.generation().zip(new.version.generation());
+            replica.address != new.address && generations.is_some_and(|(old, new)| old != new)
+        };
+        replicas.filter(differs).map(|replica| &*replica.address)
+    }
+
     /// Rejects a registration if a broker at another address already holds the same broker name and ID.
     ///
     /// The first of these rules that applies picks the winner. They let a newly elected or promoted master replace the

@@ -27,7 +27,6 @@ mod users;
 use alloc::sync::Arc;
 use core::net::IpAddr;
 
-use crate::wire::reason::Reason;
 use crate::prelude::*;
 use crate::record::properties;
 use crate::time::Unix;
@@ -35,6 +34,7 @@ use crate::wire::body::catalog::Text;
 use crate::wire::codes::{Code, request};
 use crate::wire::frame::Frame;
 use crate::wire::light::{LiteTopic, is_light};
+use crate::wire::reason::Reason;
 use crate::wire::reply::Refusal;
 use crate::wire::request::{Auth, Request};
 use crate::wire::sign::{ACCESS_KEY, Credentials, Secret};
@@ -222,7 +222,11 @@ impl AccessControl {
         let Some(name) = frame.field(ACCESS_KEY) else {
             let reason =
                 "username cannot be null. Authentication is enabled; sign requests with an access key and a secret key";
-            return if is_operator { Ok(Principal::Operator) } else { Err(denied(reason).with_reason(Reason::NoCredentials)) };
+            return if is_operator {
+                Ok(Principal::Operator)
+            } else {
+                Err(denied(reason).with_reason(Reason::NoCredentials))
+            };
         };
         self.verify_user(core::str::from_utf8(name).unwrap_or_default(), &|secret| secret.fits(frame))
     }
@@ -236,7 +240,11 @@ impl AccessControl {
     /// Authenticates the access key `name`. `is_signed_with` checks the request's signature against a secret.
     fn verify_user(&self, name: &str, is_signed_with: &dyn Fn(&Secret) -> bool) -> Result<Principal, Refusal> {
         let check = |is_valid: bool| {
-            if is_valid { Ok(()) } else { Err(denied("check signature failed. Verify the secret key").with_reason(Reason::BadSignature)) }
+            if is_valid {
+                Ok(())
+            } else {
+                Err(denied("check signature failed. Verify the secret key").with_reason(Reason::BadSignature))
+            }
         };
         if let Some((name, user)) = self.users.find(name) {
             check(is_signed_with(&user.secret))?;
@@ -254,7 +262,7 @@ impl AccessControl {
         }
         let unknown = || {
             let remedy = if self.users.is_empty() {
-                "This server has no users; sign `skylark catalog create` with the inner credentials, or set initAuthenticationUser"
+                "This server has no users; start the cluster's brokers with the same inner credentials, or set initAuthenticationUser"
             } else {
                 "Check the access key, or create the user with `skylark user create`"
             };
@@ -473,11 +481,16 @@ impl Caller<'_> {
         let actions = actions.to_string().replace(',', " or ");
         let is_room = subject.is_some() && resource.lite_topic().is_some();
         let claim = if is_room { ", and a ${grant} policy also needs it in the token's skylark claim" } else { "" };
-        let cause = if group == Some(crate::wire::names::READER_GROUP) { Reason::ReaderNotPermitted } else { Reason::NotPermitted };
+        let cause = if group == Some(crate::wire::names::READER_GROUP) {
+            Reason::ReaderNotPermitted
+        } else {
+            Reason::NotPermitted
+        };
         Err(denied(format!(
             "User:{name}{holder} has no permission to access {resource} from {ip}, {reason}. Required permission: \
              {actions}; a super user can grant it with `skylark user grant`{claim}"
-        )).with_reason(cause))
+        ))
+        .with_reason(cause))
     }
 }
 

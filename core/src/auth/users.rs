@@ -8,7 +8,6 @@ use super::Subject;
 use super::claims::{LEEWAY_MS, MAX_LIFETIME_MS};
 use super::pattern::Pattern;
 use super::policy::{Policies, invalid, is_default};
-use crate::wire::reason::Reason;
 use crate::ordered::OrdMap;
 use crate::prelude::*;
 use crate::time::Unix;
@@ -16,6 +15,7 @@ use crate::wire::WireError;
 use crate::wire::body::catalog::Text;
 use crate::wire::codes::Code;
 use crate::wire::json::{self, Object, Reader};
+use crate::wire::reason::Reason;
 use crate::wire::reply::Refusal;
 use crate::wire::request::Auth;
 use crate::wire::sign::{Credentials, Secret};
@@ -362,7 +362,8 @@ impl Users {
                 let name = parse_subject(subject)?;
                 let mut updated = self.existing(name)?.clone();
                 if updated.policies.is_empty() {
-                    return Err(invalid("The acl is not exist: the user has no ACL policies to delete").with_reason(Reason::AclNotFound));
+                    return Err(invalid("The acl is not exist: the user has no ACL policies to delete")
+                        .with_reason(Reason::AclNotFound));
                 }
                 let resource = resource.filter(|text| !text.trim().is_empty()).map(Pattern::parse).transpose()?;
                 updated.policies.remove(is_default(kind.unwrap_or_default())?, resource.as_ref());
@@ -393,7 +394,8 @@ impl Users {
             invalid(format!(
                 "The user is not exist, [{}]: no user has this name; create it with `skylark user create`",
                 name.escape_debug()
-            )).with_reason(Reason::UserNotFound)
+            ))
+            .with_reason(Reason::UserNotFound)
         };
         self.get(name).ok_or_else(not_found)
     }

@@ -1,15 +1,17 @@
 //! The rules by which the owner derives the next state of a row.
 //!
-//! Invariant: adopting one broker's report changes the value of no other listed broker, except for a lockout.
+//! Invariant: adopting one broker's report changes the value of no other listed broker, except for a lockout, a shared
+//! setting and a topic's retention.
 
 use alloc::sync::Arc;
 
-use super::{Catalog, is_droppable};
+use super::{Catalog, is_droppable, is_retirement};
 use crate::auth::Users;
+use crate::config::shared::is_shared;
 use crate::ordered::OrdMap;
 use crate::prelude::*;
 use crate::time::Unix;
-use crate::wire::body::catalog::{Entry, Head, Kind, Report, ReportItem, Row, Text};
+use crate::wire::body::catalog::{Entry, Head, Kind, Report, ReportItem, RetentionRole, Row, Text};
 
 /// The number of deleted topics and groups that the catalog remembers at least.
 pub(super) const KEPT_TOMBSTONES: usize = 10_000;
@@ -48,8 +50,9 @@ impl Catalog {
         Draft { definition: old.definition.clone(), old, values, report: None, is_cluster_wide: true }
     }
 
-    /// Returns the change that records a reported item, or `None` if the item is outdated.
-    pub fn adopt(&self, report: &Report, item: &ReportItem) -> Option<Draft> {
+    /// Returns the change that records a reported item, or `None` if the item is outdated. `default_ms` is the retention of a
+    /// topic without its own.
+    pub fn adopt(&self, report: &Report, item: &ReportItem, default_ms: i64) -> Option<Draft> {
         let mut draft = Draft { is_cluster_wide: false, ..self.draft(item.kind, &item.name) };
         // Each report repeats a lockout until the broker learns of its adoption.
         let first_report = item.locked_out_at.unwrap_or(report.number);
@@ -86,7 +89,23 @@ impl Catalog {
                 draft.values.entry(name.into()).or_insert_with(|| Some(user.clone()));
             }
         }
+        if item.kind == Kind::Setting && is_shared(&item.name) && value.is_some() && draft.definition.is_some() {
+            draft.set_all(value.as_ref());
+            draft.is_cluster_wide = true;
+        }
+        let reported = value.as_ref().filter(|_| item.kind == Kind::Topic).and_then(Text::retention);
+        let current = draft.definition.as_ref().filter(|_| item.kind == Kind::Topic).and_then(Text::retention);
         draft.values.insert(report.broker.clone(), value);
+        if let (Some(role), Some(reported), Some(current)) = (item.retention, reported, current) {
+            let retention = match role {
+                RetentionRole::Follows => current,
+                RetentionRole::Offers => current.union(reported, default_ms),
+                RetentionRole::Changes => reported,
+            };
+            // Skylark 0.2 does not follow, so its entry can have another retention that it has yet to offer.
+            let is_affected = |value: &&mut Text| value.retention().is_some_and(|it| it == current || it == reported);
+            draft.variants().flatten().filter(is_affected).for_each(|value| value.set_retention(retention));
+        }
         draft.report = Some((report.broker.clone(), report.number));
         Some(draft)
     }
@@ -129,7 +148,8 @@ impl Catalog {
                 row.restricted_at = at;
             }
         }
-        if row.is_tombstone() && (is_cluster_wide || kind == Kind::User) {
+        if row.is_tombstone() && (is_cluster_wide || kind == Kind::User) || is_retirement(&row) && !is_retirement(&old)
+        {
             row.deleted_at = at;
         }
         Arc::new(row)

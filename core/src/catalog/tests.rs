@@ -10,7 +10,7 @@ use crate::wire::sign::Secret;
 
 fn two_brokers() -> Catalog {
     let mut catalog = Catalog::default();
-    catalog.merge_head(&Head { id: "c1".into(), epoch: 1, owner: "a".into(), horizon: 0 });
+    catalog.merge_head(&Head { id: "c1".into(), epoch: 1, owner: "a".into(), ..Head::default() });
     for name in ["a", "b"] {
         write(&mut catalog, Kind::Broker, name, Some(ACTIVE), 1);
     }
@@ -25,7 +25,7 @@ fn write(catalog: &mut Catalog, kind: Kind, name: &str, value: Option<&str>, at:
 
 fn report(catalog: &mut Catalog, broker: &str, number: i64, value: &str) -> bool {
     let item = ReportItem { kind: Kind::Group, name: "g".into(), value: Some(value.into()), ..ReportItem::default() };
-    let draft = catalog.adopt(&Report { broker: broker.into(), number, items: Vec::new() }, &item);
+    let draft = catalog.adopt(&Report { broker: broker.into(), number, items: Vec::new() }, &item, 0);
     draft.is_some_and(|draft| catalog.merge(&catalog.finish(draft, Unix(5))))
 }
 

@@ -4,6 +4,7 @@
 mod host_pattern;
 pub mod raft;
 mod settings;
+pub mod shared;
 
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -176,8 +177,10 @@ pub struct BrokerConfig {
     pub slave_read: bool,
     /// Whether the broker exchanges the catalog with its NameServers. The native driver sets this.
     pub follows_catalog: bool,
-    /// Whether the broker creates a catalog, as its owner, if the cluster has none.
+    /// Whether the broker is the preferred owner of a new catalog.
     pub creates_catalog: bool,
+    /// Whether an imported store may replace the one that the cluster knows under this broker's name.
+    pub takes_over: bool,
     /// The broker address that is written into records and message ids: the advertised address if it is an IP address,
     /// otherwise the first bound address.
     pub host: SocketAddr,
@@ -388,6 +391,7 @@ impl Default for BrokerConfig {
             slave_read: true,
             follows_catalog: false,
             creates_catalog: false,
+            takes_over: false,
             host: SocketAddr::from((Ipv4Addr::LOCALHOST, 10911)),
             listen_ip: Ipv4Addr::LOCALHOST.into(),
             listen_port: 10911,

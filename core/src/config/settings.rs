@@ -37,7 +37,8 @@ crate::settings_with_tls! {
     "inSyncReplicas" "" fixed in_sync_replicas = number(1..=9), "Number of replicas, including the master, that must have a message before a SYNC_MASTER acknowledges it.";
     "slaveTimeout" "" live slave_timeout = number(100..=HOURS), "Time that a send waits for replication before it returns FLUSH_SLAVE_TIMEOUT, in ms. A SEMI_SYNC_MASTER continues alone after half this time.";
     "haMaxGapNotInSync" "" live max_gap = bytes(1 << 10..=1 << 40), "Replication lag, in bytes, at which a slave counts as out of sync. If too few slaves are in sync, a send to a SYNC_MASTER returns SLAVE_NOT_AVAILABLE.";
-    "createCatalog" "" fixed creates_catalog = boolean(), "If the cluster has no catalog, create one that this broker name owns, as `skylark catalog create` does. Set it for only one broker name.";
+    "createCatalog" "" fixed creates_catalog = boolean(), "Make this broker name the owner if the cluster adopts its catalog now. Otherwise a Raft group is preferred, and then the first broker.";
+    "takeOver" "" fixed takes_over = boolean(), "Confirms that an imported backup replaces the store that the cluster knows under this broker's name. Pass it only to the first start after the import.";
     "slaveReadEnable" "" live slave_read = boolean(), "Allow consumers to read from slaves, and redirect lagging consumers to a slave.";
     "enableDLegerCommitLog" "" fixed raft.enabled = boolean(), "Enable Raft replication with automatic master election.";
     "dLegerGroup" "" fixed raft.group = parse_group_name(), "Name of the Raft group.";
@@ -60,12 +61,12 @@ crate::settings_with_tls! {
     "storePathRootDir" "dir" fixed store_dir = path(), "Store directory; created if it does not exist.";
     "mappedFileSizeCommitLog" "segment-size" fixed segment_size = segment() as format_optional, "Log segment size, fixed when the store is created: a multiple of 64K up to 2G. A new store uses 1G by default, or about an eighth of maxLogBytes if that is less.";
     "messageStorePlugIn" "" fixed store_plugin = class_names(), "Store plug-in of the Apache RocketMQ broker that wrote the store, such as tiered storage. Skylark loads no plug-in, and warns while this is set.";
-    "flushDiskType" "flush" fixed flush = flush() as format_flush, "Flush mode: SYNC_FLUSH acknowledges a send after the flush, so that it survives a power failure; ASYNC_FLUSH acknowledges it after the write.";
+    "flushDiskType" "flush" live flush = flush() as format_flush, "Flush mode: SYNC_FLUSH acknowledges a send after the flush, so that it survives a power failure; ASYNC_FLUSH acknowledges it after the write. One value per cluster.";
     "flushIntervalCommitLog" "" live flush_interval = number(10..=60 * SECONDS), "Interval between flushes with ASYNC_FLUSH, in ms.";
     "syncFlushTimeout" "" live sync_flush_timeout = number(100..=HOURS), "Time that a send waits for its flush before it returns FLUSH_DISK_TIMEOUT, in ms.";
     "flushConsumerOffsetInterval" "" live offset_interval = number(100..=HOURS), "Interval between saves of consumer offsets, in ms.";
 
-    "fileReservedTime" "" live retention.reserved_hours = reserved_hours() as format_or_default, "Hours after its last write at which a log segment expires. With `default`, that is 72 hours, and owed messages never expire. With a number, they expire too.";
+    "fileReservedTime" "" live retention.reserved_hours = reserved_hours() as format_or_default, "Hours after its last write at which a log segment expires. With `default`, that is 72 hours, and owed messages never expire. With a number, they expire too. One value per cluster.";
     "deleteWhen" "" live retention.delete_when = hours() as format_hours, "Hours of the day, in local time, at which expired segments are deleted, separated by `;`.";
     "diskMaxUsedSpaceRatio" "" live retention.max_used = number(percent_range(0)), "Disk usage in percent above which expired segments are deleted without waiting for the hour in deleteWhen.";
     "diskSpaceCleanForciblyRatio" "" live retention.forced = number(percent_range(1)), "Disk usage in percent above which the oldest segments are deleted before they expire.";
@@ -76,7 +77,7 @@ crate::settings_with_tls! {
     "maxLogBytes" "" fixed max_log_bytes = bytes(0..=1 << 50), "Maximum size of the commit log, such as 200M; 0 means unlimited. At the limit, the broker deletes the oldest messages that are not owed, and those of topics without a group. Must be at least two segments.";
     "whenLogFull" "" live when_log_full = when_log_full() as format_when_log_full, "Behavior when owed messages or history fill the log or the disk: refuse (refuse new messages) or dropOldest (delete the oldest messages and report them).";
 
-    "autoCreateTopicEnable" "" live auto_create_topic = boolean(), "Create a topic automatically on the first send to it.";
+    "autoCreateTopicEnable" "" live auto_create_topic = boolean(), "Create a topic automatically on the first send to it. One value per cluster.";
     "defaultTopicQueueNums" "" live default_topic_queues = number(1..=1024), "Maximum number of queues in an automatically created topic.";
     "maxTopics" "" live max_topics = number(1..=MAX_ENTRIES as i64), "Maximum number of topics.";
     "maxLightQueues" "" live max_light_queues = number(0..=100_000_000), "Maximum number of light queues, including lite topics. At the limit, a send that would create one is refused.";
@@ -347,15 +348,7 @@ mod tests {
 
     #[test]
     fn identity_and_durability_settings_are_not_live_sec_2() {
-        for key in [
-            "brokerName",
-            "brokerRole",
-            "bindAddress",
-            "storePathRootDir",
-            "flushDiskType",
-            "namesrvAddr",
-            "tls.server.mode",
-        ] {
+        for key in ["brokerName", "brokerRole", "bindAddress", "storePathRootDir", "namesrvAddr", "tls.server.mode"] {
             assert!(!find(SETTINGS, key).expect(key).live, "{key}");
         }
     }

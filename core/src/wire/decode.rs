@@ -14,12 +14,12 @@ use super::request::{
     ProducerRequest, PullMessage, QueryMessage, QueueRef, Request, SendMessage,
 };
 use super::types::{RegisterBroker, TopicConfig};
-use crate::wire::reason::Reason;
 use crate::prelude::*;
 use crate::sorted;
 use crate::time::Unix;
 #[cfg(feature = "server")]
 use crate::wire::ha::{ADD_MEMBER, REMOVE_MEMBER};
+use crate::wire::reason::Reason;
 
 impl Refusal {
     #[cold]

@@ -13,11 +13,11 @@ use super::request::Group;
 use super::request::{Admin, Boundary, LastRead, PullMessage, QueueRef, Request, SendMessage};
 use super::types::{RegisterBroker, TopicConfig};
 use super::{body, json};
-use crate::wire::reason::{REASON, RETRY_AFTER};
 use crate::ids::{Call, RequestId};
 use crate::prelude::*;
 #[cfg(feature = "server")]
 use crate::wire::ha::{ADD_MEMBER, REMOVE_MEMBER};
+use crate::wire::reason::{REASON, RETRY_AFTER};
 
 /// Maximum length of an offset message id plus a comma, in bytes.
 const ID_BYTES: usize = 57;

@@ -165,7 +165,15 @@ mod tests {
     /// Sends a refusal over the wire, and returns the reason and the delay that the requester sees.
     fn receive(refusal: Refusal, binary: bool) -> (Option<Reason>, Option<u64>) {
         let mut bytes = Vec::new();
-        let call = Call { conn: ConnId(1), opaque: 1, oneway: false, binary };
+        let call = Call {
+            conn: ConnId(1),
+            opaque: 1,
+            oneway: false,
+            binary,
+            code: 0,
+            received_at: crate::time::Instant(0),
+            suspended: false,
+        };
         crate::wire::encode::reply(&call, &Reply::<Vec<u8>>::Refused(refusal), &mut bytes);
         let mut frames = Frames::new();
         frames.split(&mut bytes, 1 << 20).expect("a frame");
@@ -197,7 +205,11 @@ mod tests {
             ),
             ("Check signature failed for accessKey=ann", Some(Reason::BadSignature), None),
             ("User:ann has no permission to access Topic:T from 10.0.0.1", Some(Reason::NotPermitted), None),
-            ("User:ann has no permission to access Group:SKYLARK_READER from ::1", Some(Reason::ReaderNotPermitted), None),
+            (
+                "User:ann has no permission to access Group:SKYLARK_READER from ::1",
+                Some(Reason::ReaderNotPermitted),
+                None,
+            ),
             (
                 "send quota of topic [T] exceeded (topicMessagesPerSecond); retry after 25 ms",
                 Some(Reason::TopicQuota),

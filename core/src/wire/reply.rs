@@ -2,10 +2,10 @@
 
 use core::net::SocketAddr;
 
-use crate::wire::reason::Reason;
 use crate::ids::LogPos;
 use crate::prelude::*;
 use crate::time::Unix;
+use crate::wire::reason::Reason;
 
 /// A response code of the RocketMQ protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -141,3 +141,13 @@ pub struct RegisterBroker {
     /// Whether `topics` is the whole table. Only brokers that report their lite topics send this.
     pub is_full: Option<bool>,
 }
+
+/// The number of Raft terms in a generation. A group that is restored from a backup starts the next generation.
+pub const GENERATION_TERMS: u64 = 1_000_000_000;
+
+impl DataVersion {
+    /// Returns the generation of the sender's Raft group, or `None` if it has no term.
+    pub fn generation(&self) -> Option<u64> {
+        (self.state_version > 0).then(|| self.state_version.unsigned_abs() / GENERATION_TERMS)
+    }
+}

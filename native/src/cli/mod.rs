@@ -13,7 +13,7 @@ mod peers;
 #[cfg(test)]
 mod reference;
 mod restart;
-mod serve;
+pub(crate) mod serve;
 mod settings;
 mod token;
 

@@ -20,10 +20,10 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header};
 use serde_json::{Map, Value};
 pub use skylark_core::auth::MAX_LIFETIME_MS;
-use skylark_core::wire::reason::Reason;
 use skylark_core::auth::{Claims, MAX_TOKEN_BYTES, Subject, Token, TokenConfig};
 use skylark_core::time::Unix;
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::Refusal;
 
 use reload::Jwks;

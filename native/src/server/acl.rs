@@ -8,17 +8,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use skylark_core::wire::reason::Reason;
 use skylark_core::auth::{AccessControl, Token, TokenConfig, tokens_disabled};
 use skylark_core::session::Session;
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::Refusal;
 use tokio::sync::Notify;
 
 use crate::clock::Clock;
 use crate::jwt::Verifier;
 use crate::server::budget::Reservation;
-use crate::server::sign_ins::{Protocol, Failure, SignIn};
+use crate::server::sign_ins::{Failure, Protocol, SignIn};
 
 /// A connection without a valid token is closed after this many refused tokens.
 const MAX_REFUSED_TOKENS: u8 = 8;

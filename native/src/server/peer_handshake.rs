@@ -26,7 +26,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::server::member_query::GroupView;
-use crate::server::sign_ins::{self, Protocol, Failure};
+use crate::server::sign_ins::{self, Failure, Protocol};
 use crate::tls::{Acceptor, Connector, Socket, TlsError};
 
 /// The first byte of every handshake frame. In an envelope, this byte is a protocol version, so a release that has no

@@ -6,8 +6,8 @@ use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use skylark_core::wire::reason::Reason;
 use skylark_core::wire::frame::Frame;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::sign::ACCESS_KEY;
 
@@ -54,11 +54,17 @@ impl SignIn {
     pub(crate) fn refuse_user(self, user: &str, reason: Option<Reason>) {
         match reason {
             Some(Reason::UnknownUser | Reason::AwaitingUsers) => {
-                self.refuse(Failure::UnknownUser, "this server has no user with that access key; see `skylark user list`");
+                self.refuse(
+                    Failure::UnknownUser,
+                    "this server has no user with that access key; see `skylark user list`",
+                );
             }
             Some(Reason::DisabledUser) => self.refuse(Failure::DisabledUser, &format!("user {user} is disabled")),
             Some(Reason::BadSignature) => {
-                self.refuse(Failure::BadSignature, &format!("the secret key of user {user} differs from this server's"));
+                self.refuse(
+                    Failure::BadSignature,
+                    &format!("the secret key of user {user} differs from this server's"),
+                );
             }
             _ => self.refuse_without_credentials(),
         }

@@ -98,6 +98,8 @@ pub(crate) fn start_namesrv(
 /// A handle to a running broker.
 pub(crate) struct RunningBroker {
     pub(crate) broker: LocalBroker,
+    /// Describes the broker with the settings in effect.
+    pub(crate) summary: String,
     pub(crate) topics: Arc<BrokerTopics>,
     pub(crate) grpc: Arc<GrpcBroker>,
     pub(crate) directory: Arc<Directory>,
@@ -212,10 +214,6 @@ fn check_promotion(config: &BrokerConfig, tables: &SavedTables, end: u64) -> Res
 }
 
 impl LoadedStore {
-    pub(crate) fn is_new(&self) -> bool {
-        self.tables.is_new()
-    }
-
     /// Returns the stored users.
     pub(crate) fn users(&self) -> &Users {
         &self.tables.users
@@ -256,9 +254,6 @@ impl RunningBroker {
         let bound = listener.address();
         config.advertise = config.advertise.map(|configured| advertised_address(&configured, bound.port()));
         config.host = config.advertise.as_deref().and_then(|address| id_address(address, bound)).unwrap_or(bound);
-        // With sync flush or Raft, the response to a send waits for a log flush. In that case each connection's task
-        // runs the flush itself instead of handing it to a background thread.
-        let flush_inline = config.acks_after_flush();
         let allowed = replication_port::PeerAllowList::from_config(&config);
         let handshake = replication.is_some().then(PeerAcceptor::new).transpose()?;
         let advertised = config.advertise.clone();
@@ -267,6 +262,10 @@ impl RunningBroker {
         let forwarder = Forwarder::for_broker(&directory, &config);
         let machine = Broker::new(config, log, recovered, tables, seed, clock.now());
         save_disk_limit(machine.config());
+        // With sync flush or Raft, the response to a send waits for a log flush. In that case each connection's task
+        // runs the flush itself instead of handing it to a background thread.
+        let flush_inline = machine.config().acks_after_flush();
+        let summary = crate::cli::serve::summary(machine.config());
         let awaits_users = machine.config().auth.authentication && machine.catalog().exists();
         let (front_door_tx, front_door) = watch::channel(machine.config().front_door.clone().unwrap_or_default());
         let (settings_tx, settings_changes) = watch::channel(());
@@ -308,6 +307,7 @@ impl RunningBroker {
         }
         Ok(Self {
             broker: LocalBroker { engine, router, bound, advertised },
+            summary,
             topics,
             grpc,
             directory,

@@ -65,6 +65,9 @@ impl Action {
 #[derive(Default)]
 pub struct CatalogRun {
     first_owner: Option<usize>,
+    /// The cluster IDs that brokers have had, and the NameServers' incarnations when the last one appeared.
+    ids: BTreeSet<String>,
+    namesrv_incarnations: Vec<u64>,
     /// Whether the catalog has listed the workload's topic on every broker. Sends and changes wait for that.
     pub is_ready: bool,
     /// The catalog when the copies last converged.
@@ -104,7 +107,30 @@ impl World {
     pub fn configure_catalog(&self, node: usize, config: &mut BrokerConfig) {
         config.follows_catalog = true;
         config.auth.inner = self.inner_credentials();
-        config.creates_catalog = self.logical_broker(node) == self.catalog.first_owner && !self.catalog.is_ready;
+        config.creates_catalog = self.logical_broker(node) == self.catalog.first_owner && self.has_preferred_owner();
+    }
+
+    /// Returns whether one broker has `createCatalog=true`. Otherwise all masters claim the catalog at the same time.
+    pub fn has_preferred_owner(&self) -> bool {
+        self.plan.seed.is_multiple_of(2)
+    }
+
+    /// Checks that a cluster gets a second ID only if no NameServer can know of the first (CAT-7).
+    pub fn on_cluster_id(&mut self, node: usize, id: &str, epoch: i64) {
+        if self.is_edge_broker(node) || self.logical_broker(node).is_none() || self.catalog.ids.contains(id) {
+            return;
+        }
+        let incarnations: Vec<_> = (0..self.brokers().start).map(|namesrv| self.nodes[namesrv].incarnation).collect();
+        let before = std::mem::replace(&mut self.catalog.namesrv_incarnations, incarnations.clone());
+        if before.iter().zip(&incarnations).any(|(before, now)| before == now) {
+            self.record_violation(
+                "CAT-7",
+                format!("node {node} has the cluster ID {id} beside {:?}", self.catalog.ids),
+            );
+        }
+        self.coverage.hit_if(!before.is_empty(), "empty store created a provisional catalog");
+        self.coverage.hit_if(epoch > 1, "master created the catalog for a lost claimant");
+        self.catalog.ids.insert(id.into());
     }
 
     fn running_broker(&self, node: usize) -> Option<&Broker<LogReader<SimFs>>> {
@@ -127,7 +153,7 @@ impl World {
     pub fn move_catalog(&mut self, broker: usize) {
         let master = self.master(broker).filter(|(_, master)| self.catalog.is_ready && master.catalog().exists());
         let Some((node, _)) = master else { return };
-        self.operate(node, 0, Request::Catalog(CatalogRequest::Assign { brokers: "", join: None }));
+        self.operate(node, 0, Request::Catalog(CatalogRequest::Assign { join: None }));
     }
 
     /// Changes an item. A cluster-wide change goes to the first broker, starting at `broker`, that claims the catalog.

@@ -278,7 +278,7 @@ fn event_ids_of_a_lost_broker_stay_valid_after_its_retirement() {
     let mut cluster = Cluster::builder().masters(2).start();
     let cli = Cli { namesrv: &cluster.namesrv.namesrv.clone(), brokers: 2, user: None };
     wait_for_brokers(cli, "broker-0,broker-1");
-    cli.text("catalog create broker-0");
+    crate::catalog::Operator(cli.namesrv.into(), "").own("broker-0");
     cli.text("topic create inbox --type LITE --broker broker-1");
     cli.text("produce inbox old --lite ann");
     let paths = ["/topics/inbox/ann?from=first", "/topics/inbox?from=first"];

@@ -112,7 +112,7 @@ fn drain_pauses_at_the_size_limit_of_the_topic_and_the_retired_store_is_readable
     let mut cluster = Cluster::builder().masters(2).start();
     let cli = Cli { namesrv: &cluster.namesrv.namesrv.clone(), brokers: 2, user: None };
     wait_for_brokers(cli, "broker-0,broker-1");
-    cli.text("catalog create broker-0");
+    crate::catalog::Operator(cli.namesrv.into(), "").own("broker-0");
     cli.text("topic create audit --queues 1 --retention-size 1M");
     for id in 0..2 {
         let mut conn = cluster.node(id).connect();

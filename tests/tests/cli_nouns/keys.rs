@@ -121,21 +121,10 @@ fn wait_for_progress(command: &mut Child, text: &str) {
 
 #[test]
 fn keys_move_only_after_their_messages_are_consumed() {
-    move_keys(false);
-}
-
-#[test]
-fn keys_move_in_order_with_a_catalog() {
-    move_keys(true);
-}
-
-fn move_keys(has_catalog: bool) {
     let cluster = Cluster::builder().start();
     let [a, _b] = ["a", "b"].map(|name| start_broker(&cluster, name));
     let cli = Cli { namesrv: &cluster.namesrv.namesrv, brokers: 2, user: None };
-    if has_catalog {
-        cli.text("catalog create b");
-    }
+    crate::catalog::Operator(cli.namesrv.into(), "").own("b");
     cli.text("topic create t --queues 1 --broker a");
     cli.text("group create g");
     let stale = Sender::new(cli.namesrv);

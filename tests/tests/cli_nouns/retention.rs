@@ -58,12 +58,11 @@ fn describe_shows_the_size_and_the_retention_in_effect() {
     let oldest = storage(cli, "audit", "oldestStoredAt");
     assert!(bytes[0] == 0 && bytes[1].as_u64() > Some(0) && oldest[0].is_null() && oldest[1].is_i64());
 
-    cli.text("topic update audit --retention-size 3M --broker broker-0");
-    let differences = cli.text("catalog create broker-0 --dry-run");
-    assert!(differences.contains("reserve.bytes"), "{differences}");
-    cli.text("topic update audit --retention-size 1M");
-    cli.text("catalog create broker-0");
     let operator = Operator(cli.namesrv.into(), "--cluster DefaultCluster");
+    operator.own("broker-0");
+    operator.settled(3);
+    let refusal = operator.try_run("topic update audit --retention-size 3M --broker broker-0");
+    assert!(refusal.code == 2 && refusal.stderr.contains("one retention on all brokers"), "{refusal:?}");
     overwrite_log(cluster.node(1));
     operator.settled(3);
     cluster.stop(1);

@@ -49,12 +49,11 @@ fn upgrade(old: &Path, new: &Path) {
     rollout.group.upgrade_namesrv();
     rollout.restart(1, new);
     rollout.restart(2, new);
-    let create_catalog = format!("catalog create {}", rollout.group.name);
     assert!(second.stop().success());
     let mut second = rollout.group.start_broker(SECOND, "");
     rollout.load.wait_for_more_on(SECOND);
 
-    operator.run(&create_catalog);
+    operator.own(rollout.group.name);
     operator.run("group create before");
     operator.run("group create deleted");
     operator.settled(5);

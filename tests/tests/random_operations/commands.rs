@@ -122,10 +122,8 @@ impl Trial {
     pub(super) fn change(&mut self, line: &str, effects: &[(Fact, &str)]) -> bool {
         let mishap = self.draw_mishap();
         let is_done = self.attempt(line, mishap);
-        // Without a catalog, a command skips a server that is down.
-        let is_certain = is_done && (self.features.catalog || matches!(mishap, Mishap::None | Mishap::Repeated));
-        self.model.record(effects, is_certain);
-        is_certain
+        self.model.record(effects, is_done);
+        is_done
     }
 
     /// Like [`Self::change`], but repeats the command once the servers are back, until it succeeds.

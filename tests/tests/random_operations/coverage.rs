@@ -9,7 +9,7 @@ const REFERENCE: &str = include_str!("../../../docs/reference/cli.md");
 const NOT_DRAWN: [(&str, &str); 9] = [
     (
         "changes no server",
-        "status,query,where,token,completions,config *,edge *,catalog show,store verify,dlq list,dlq export,\
+        "status,query,where,token,completions,config init,config renew,config check,config describe,config show*,edge *,catalog show,store verify,dlq list,dlq export,\
          topic list,topic describe,topic stats,topic lite,group list,group describe,user list,user describe,\
          admin get*,admin list*,admin query*,admin topic*,admin broker*,admin consumer*,admin producer*,\
          admin clusterList,admin haStatus,admin departedBrokers,admin statsAll,admin cleanExpiredCQ,admin cleanUnusedTopic",

@@ -82,7 +82,6 @@ impl Trial {
         let outcome = self.query(line);
         // `status --acknowledge` reports the losses once more.
         assert!(outcome.code == 0 || line.starts_with("status") && outcome.code == 3, "rule 3: {remedy}: {outcome:?}");
-        self.features.catalog |= line.starts_with("catalog create");
         true
     }
 

@@ -15,8 +15,8 @@ use skylark_client_core::{
     Allocation, Client, ClientConfig, ClientError, ConsumerId, Cursor, ErrorKind, Handling, LaneStep, MessageQueue,
     OutgoingMessage, QueuePosition, RetryPolicy, SendId, SendOptions, Source, StartFrom, SubscribeOptions,
 };
-use skylark_core::wire::reason::Reason;
 use skylark_core::time::{Now, Unix};
+use skylark_core::wire::reason::Reason;
 use wasm_bindgen::prelude::*;
 
 use crate::admin;
@@ -563,7 +563,16 @@ fn to_js_error(error: &ClientError) -> JsValue {
     let code_name = error.name();
     let retryable = error.retryable();
     let reason = error.reason.map(Reason::name);
-    ErrorInfo { kind, code, code_name, message: &error.message, retryable, reason, stored_on: error.stored_on.as_deref() }.to_js()
+    ErrorInfo {
+        kind,
+        code,
+        code_name,
+        message: &error.message,
+        retryable,
+        reason,
+        stored_on: error.stored_on.as_deref(),
+    }
+    .to_js()
 }
 
 /// Converts a send id to a JavaScript number. Ids count up from 0 and stay far below 2^53.

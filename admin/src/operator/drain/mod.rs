@@ -10,6 +10,7 @@ mod survey;
 
 use skylark_core::ordered::OrdSet;
 use skylark_core::time::Unix;
+use skylark_core::topic_attributes::TopicPolicy;
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::body::drain::{
     DrainAction, DrainState, DrainStep, GroupPosition, LITE_MOVED, Obligation, ObligationKind,
@@ -22,6 +23,7 @@ use skylark_core::wire::types::TopicConfig;
 
 use self::survey::{DrainSurvey, is_writable};
 use super::retention::has_history;
+use super::topic::settings_of;
 use super::topic::{is_lite, lite_since};
 use super::{Broker, Cluster, KeyMove, Result, TopicChange, TopicHistory, is_system_group};
 use crate::catalog::CatalogView;
@@ -216,7 +218,30 @@ impl<H: DrainHost> Drain<'_, H> {
         for topic in survey.sole_topics() {
             self.copy_topic(topic, &survey.target(&topic.name)?.broker).await?;
         }
+        self.copy_retentions(survey).await?;
         self.copy_dead_letter_retentions(survey).await
+    }
+
+    /// Lengthens the retention of each topic on the brokers that would keep its messages for less time than the source does.
+    /// The catalog does that too, but not while its owner is down, and not on Skylark 0.2.
+    async fn copy_retentions(&self, survey: &DrainSurvey) -> Result<()> {
+        let retention = |topic: &TopicConfig| TopicPolicy::of(&topic.attributes).retention();
+        for topic in survey.source.topics.values().filter(|topic| retention(topic).is_set()) {
+            for target in survey.targets() {
+                let Some(own) = target.topics.get(&topic.name) else { continue };
+                if !retention(own).covers(retention(topic), 0) {
+                    let mut config = settings_of(own.clone());
+                    let value =
+                        |name: &str| topic.attributes.iter().find(|(key, _)| key == name).map(|(_, it)| it.clone());
+                    config.attributes =
+                        RETENTION_ATTRIBUTES.map(|name| (name.into(), value(name).unwrap_or_default())).into();
+                    self.host
+                        .report(&format!("Copying the retention of topic {} to {}", topic.name, target.broker.name));
+                    self.cluster.change(&target.broker, &Request::UpdateTopic { config }).await?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Gives the retention of each dead-letter topic to the brokers that have none for it.

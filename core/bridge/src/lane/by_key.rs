@@ -9,12 +9,12 @@
 
 use alloc::sync::Arc;
 
-use skylark_core::wire::reason::Reason;
 use skylark_core::prelude::*;
 use skylark_core::record::Record;
 use skylark_core::record::properties::{self, BRIDGE_AT, UNIQ_KEY};
 use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::request::{Lane as LaneRequest, QueryMessage, QueueRef, Request};
 use skylark_core::wire::response::Response;
 
@@ -165,7 +165,9 @@ impl Lane {
         let offset = response.offset().ok().filter(|_| response.is_success()).map(|offset| offset.max(0) as u64);
         let is_absent =
             matches!(response.code, Code::QUERY_NOT_FOUND | Code::TOPIC_NOT_EXIST | Code::REQUEST_CODE_NOT_SUPPORTED);
-        if response.reason() == Some(Reason::SearchInconclusive) && !core::mem::replace(&mut search.is_inconclusive, true) {
+        if response.reason() == Some(Reason::SearchInconclusive)
+            && !core::mem::replace(&mut search.is_inconclusive, true)
+        {
             cx.events.push_back(BridgeEvent::SearchInconclusive { queue: self.queue.clone() });
         }
         let next = match search.awaits {

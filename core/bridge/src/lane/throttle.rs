@@ -3,8 +3,8 @@
 //! A refused pull or search request is repeated after the delay that the broker names, and the lane keeps everything
 //! else. A refused send restarts the lane, so a [`Pacer`] makes such refusals rare.
 
-use skylark_core::wire::reason::Reason;
 use skylark_core::time::Instant;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::response::Response;
 
 use super::{Lane, Phase};

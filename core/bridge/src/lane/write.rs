@@ -8,16 +8,16 @@ use alloc::collections::VecDeque;
 
 use crate::received::Received;
 use crate::sources::Sources;
-use skylark_core::wire::reason::Reason;
 use skylark_core::planted::{Bug, planted};
 use skylark_core::prelude::*;
 use skylark_core::record::properties::{LANE, LANE_END, WAIT};
 use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::json;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::LARGE_BYTES;
 use skylark_core::wire::request::{Lane as LaneRequest, Request, SendMessage};
 use skylark_core::wire::response::Response;
-use skylark_core::wire::{json, lane};
 
 use super::Lane;
 use crate::cluster::{Fault, Owner, Ticket, describe, quota_delay_ms};

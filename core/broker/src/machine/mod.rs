@@ -91,7 +91,7 @@ impl<S: Store> Broker<S> {
         seed: u64,
         now: Now,
     ) -> Self {
-        let (settings, settings_changed) = RuntimeSettings::restore(&mut saved, &mut config);
+        let (settings, settings_changed) = RuntimeSettings::restore(&mut saved, &mut config, now.wall);
         config.segment_size = Some(recovered.segment);
         recovered.light.set_seed(seed);
         recovered.dedup.seed = seed;
@@ -220,7 +220,7 @@ impl<S: Store> Broker<S> {
         if settings_changed {
             broker.writer.mark_changed(Table::Settings);
         }
-        broker.announce_settings(broker.settings.keys_in_force());
+        broker.announce_restored_settings();
         if deleted_changed {
             broker.writer.mark_changed(Table::DeletedTopics);
         }
@@ -504,6 +504,7 @@ impl<S: Store> Machine for Broker<S> {
             self.scan_at = now.mono.plus_ms(SCAN_MS);
             self.expire_locks();
             self.expire_losses();
+            self.expire_retention_grace();
             self.expire_paused_topics();
             self.observe_groups();
             self.log.dedup.expire(now.wall + -(self.config.dedup_window_ms as i64));
@@ -666,6 +667,7 @@ impl<S: Store> Broker<S> {
             Request::ConfigPage { groups, from, max } => Ok(Some(self.config_page(groups, from, max))),
             Request::BrokerInfo => self.broker_info(now),
             Request::DeleteExpired => {
+                self.end_retention_grace();
                 self.log.delete_expired(now.mono);
                 Ok(Some(Reply::Done))
             }

@@ -1,12 +1,18 @@
 //! The settings that were changed at runtime, and their precedence over the startup configuration.
 //!
-//! A runtime value is in force until the broker starts with a configuration in which that setting has been edited.
+//! A runtime value is in force until the broker starts with a configuration in which that setting has been edited. A shared
+//! setting keeps the cluster's value even then, unless the cluster has no other node.
 
-use skylark_core::config::BrokerConfig;
-use skylark_core::config::SETTINGS;
+use skylark_core::catalog::{HAS_CATALOG, is_retirement};
+use skylark_core::config::shared::{RETENTION, SHARED_SETTINGS, is_shared};
+use skylark_core::config::{BrokerConfig, Role, SETTINGS};
 use skylark_core::prelude::*;
+use skylark_core::retention::{Grace, RetentionPolicy};
 use skylark_core::settings::{self, Setting};
-use skylark_core::wire::body::settings::{SettingOverride, SettingTable};
+use skylark_core::time::Unix;
+use skylark_core::wire::body::catalog::Kind;
+use skylark_core::wire::body::settings::{SavedGrace, SettingOverride, SettingTable};
+use skylark_core::wire::body::storage::RECOVERY_MS;
 use skylark_store::SavedTables;
 
 #[derive(Debug)]
@@ -24,7 +30,7 @@ impl RuntimeSettings {
     }
 
     /// Applies the saved values to the startup configuration. Also returns whether the table must be saved again.
-    pub fn restore(saved: &mut SavedTables, config: &mut BrokerConfig) -> (Self, bool) {
+    pub fn restore(saved: &mut SavedTables, config: &mut BrokerConfig, now: Unix) -> (Self, bool) {
         let mut table = core::mem::take(&mut saved.settings);
         let startup = Box::new(config.clone());
         let mut is_changed = false;
@@ -36,15 +42,55 @@ impl RuntimeSettings {
                 meta.settings.clear();
             }
         }
+        let has_catalog = HAS_CATALOG && config.follows_catalog && !saved.catalog.head.id.is_empty();
+        let mut edited_retention = None;
+        config.retention.grace =
+            table.grace.as_ref().map(|it| Grace { hours: it.hours as u32, keeps_owed: it.keeps_owed });
         for change in table.settings.iter_mut().filter(|change| change.is_in_force()) {
             let Some(setting) = live_setting(&change.key) else { continue };
-            if configured_text(setting, &startup) != change.configured || (setting.set)(config, &change.value).is_err()
-            {
+            let is_valid = (setting.set)(config, &change.value).is_ok();
+            let configured = (setting.get)(&startup);
+            // The text of an unset retention has two forms. A value that equals it came from the configuration.
+            let is_edited = configured != change.configured
+                && (change.value == change.configured || configured_text(setting, &startup) != change.configured);
+            let is_pinned = has_catalog && is_shared(setting.key);
+            if is_valid && (!is_edited || is_pinned && !is_sole_node(saved, &startup)) {
+                continue;
+            }
+            edited_retention =
+                edited_retention.or_else(|| (setting.key == RETENTION).then(|| config.retention.clone()));
+            _ = (setting.set)(config, &configured);
+            is_changed = true;
+            if is_pinned {
+                change.value.clone_from(&configured);
+                change.configured = configured;
+            } else {
                 change.configured.clear();
-                is_changed = true;
             }
         }
-        (Self { table, startup }, is_changed)
+        let mut settings = Self { table, startup };
+        edited_retention.inspect(|before| settings.start_grace(config, before, now));
+        (settings, is_changed)
+    }
+
+    /// Gives the retention `before` a day of grace if `config` has a shorter one. Otherwise ends the grace.
+    pub fn start_grace(&mut self, config: &mut BrokerConfig, before: &RetentionPolicy, now: Unix) {
+        // Only the servers that can have a catalog delete by age.
+        let grace = config.retention.grace_after(before).filter(|_| HAS_CATALOG && config.follows_catalog);
+        let until = now.0.saturating_add(RECOVERY_MS);
+        config.retention.grace = grace;
+        self.table.grace = grace.map(|it| SavedGrace { hours: it.hours.into(), keeps_owed: it.keeps_owed, until });
+    }
+
+    /// Returns the shared settings that the configuration sets to another value than the cluster's, as `key=value`.
+    pub fn overruled(&self, config: &BrokerConfig) -> Vec<String> {
+        let defaults = BrokerConfig::default();
+        let overruled = |setting: &Setting<BrokerConfig>| {
+            let value = (setting.get)(&self.startup);
+            (value != (setting.get)(config) && value != (setting.get)(&defaults))
+                .then(|| format!("{}={value}", setting.key))
+        };
+        SHARED_SETTINGS.into_iter().filter_map(live_setting).filter_map(overruled).collect()
     }
 
     /// Returns the keys of the settings whose runtime value is in force.
@@ -67,13 +113,23 @@ impl RuntimeSettings {
     }
 
     fn is_in_force(&self, key: &str) -> bool {
-        self.table.get(key).is_some_and(SettingOverride::is_in_force)
+        let is_configured = |change: &SettingOverride| {
+            is_shared(key) && live_setting(key).is_some_and(|setting| (setting.get)(&self.startup) == change.value)
+        };
+        self.table.get(key).is_some_and(|change| change.is_in_force() && !is_configured(change))
     }
 }
 
-/// Returns the text by which a later start notices an edit of a setting. An unset retention setting has the text of its
-/// value in effect, as in the tables that are already stored.
-pub fn configured_text(setting: &Setting<BrokerConfig>, startup: &BrokerConfig) -> String {
+/// Returns whether this broker is its cluster's only node, so that its configuration speaks for the cluster. The
+/// configuration beside an imported backup may be a new one.
+fn is_sole_node(saved: &SavedTables, config: &BrokerConfig) -> bool {
+    let members = saved.catalog.rows.iter().filter(|row| row.kind == Kind::Broker && !is_retirement(row));
+    let has_replicas = config.raft.enabled || config.role == Role::Slave || config.ha_port != 0;
+    members.count() <= 1 && !has_replicas && saved.losses.is_unaccepted.is_none()
+}
+
+/// Returns a setting's text in the tables of Skylark 0.2, where an unset retention setting has the text of its value in effect.
+fn configured_text(setting: &Setting<BrokerConfig>, startup: &BrokerConfig) -> String {
     let mut config = startup.clone();
     config.retention.reserved_hours = Some(startup.retention.hours());
     config.retention.clean_forcibly = Some(startup.retention.can_force());
@@ -99,7 +155,7 @@ mod tests {
         let mut saved = SavedTables { replica, ..SavedTables::default() };
         for is_first in [true, false] {
             let mut config = BrokerConfig::default();
-            let (settings, must_save) = RuntimeSettings::restore(&mut saved, &mut config);
+            let (settings, must_save) = RuntimeSettings::restore(&mut saved, &mut config, Unix(0));
             assert_eq!(config.max_groups, 70);
             assert_eq!(must_save, is_first);
             assert_eq!(saved.replica.as_ref().unwrap().settings.len(), usize::from(is_first));

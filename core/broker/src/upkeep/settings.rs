@@ -1,5 +1,7 @@
 //! Changes settings at runtime. `saved_settings` stores the changes and restores them at startup.
 
+use skylark_core::catalog::HAS_CATALOG;
+use skylark_core::config::shared::{FLUSH_MODE, RETENTION, TOPIC_CREATION};
 use skylark_core::config::{BrokerConfig, SETTINGS};
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::prelude::*;
@@ -17,7 +19,7 @@ use crate::Broker;
 use crate::state::replication::raft::change::Change;
 #[cfg(feature = "raft")]
 use crate::state::replication::raft::pending::Row;
-use crate::state::saved_settings::{configured_text, live_setting};
+use crate::state::saved_settings::live_setting;
 
 impl<S: Store> Broker<S> {
     /// Returns the stored runtime values by key, including those that an edited configuration overrides.
@@ -64,16 +66,54 @@ impl<S: Store> Broker<S> {
     /// Applies and stores a change, unless the broker already has it or a later one. Returns the key if the value changed.
     pub(crate) fn apply_setting(&mut self, key: String, value: &str, version: u64) -> Option<&'static str> {
         let setting = live_setting(&key)?;
-        let configured = configured_text(setting, &self.settings.startup);
+        let configured = (setting.get)(&self.settings.startup);
         if !self.settings.table.insert(SettingOverride { key, value: value.into(), version, configured }) {
             return None;
         }
         self.writer.mark_changed(Table::Settings);
-        ((setting.get)(&self.config) != value && (setting.set)(&mut self.config, value).is_ok()).then_some(setting.key)
+        let before = self.config.retention.clone();
+        if (setting.get)(&self.config) == value || (setting.set)(&mut self.config, value).is_err() {
+            return None;
+        }
+        // A new broker has no messages to protect from the cluster's retention.
+        if setting.key == RETENTION && self.log.end() > self.log.start() {
+            self.settings.start_grace(&mut self.config, &before, self.now.wall);
+        }
+        Some(setting.key)
+    }
+
+    /// Ends the grace of a shortened `fileReservedTime` once its day has passed.
+    pub(crate) fn expire_retention_grace(&mut self) {
+        if self.settings.table.grace.as_ref().is_some_and(|grace| grace.until <= self.now.wall.0) {
+            self.end_retention_grace();
+        }
+    }
+
+    pub(crate) fn end_retention_grace(&mut self) {
+        self.config.retention.grace = None;
+        if self.settings.table.grace.take().is_some() {
+            self.writer.mark_changed(Table::Settings);
+        }
+    }
+
+    /// Tells the driver which settings differ from the configuration at startup.
+    pub(crate) fn announce_restored_settings(&mut self) {
+        self.publish_settings(self.settings.keys_in_force());
+    }
+
+    /// Makes changed settings take effect.
+    pub(crate) fn announce_settings(&mut self, keys: Vec<&'static str>) {
+        if keys.contains(&FLUSH_MODE) && !self.is_raft_node() {
+            self.log.set_flush_mode(self.config.flush);
+        }
+        if keys.contains(&TOPIC_CREATION) && HAS_CATALOG && !self.is_slave() {
+            self.create_system_topics(self.now);
+        }
+        self.publish_settings(keys);
     }
 
     /// Tells the driver and the NameServers that these settings have changed.
-    pub(crate) fn announce_settings(&mut self, keys: Vec<&'static str>) {
+    fn publish_settings(&mut self, keys: Vec<&'static str>) {
         self.statistics.config_changes += keys.len() as i64;
         if keys.contains(&"traceOn") {
             self.defaults.default_properties = default_properties(&self.config);

@@ -15,13 +15,13 @@ mod tunnel;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 
-use skylark_core::wire::reason::Reason;
 use skylark_core::ids::{ConnId, LinkId, RequestId};
 use skylark_core::machine::NoSlice;
 use skylark_core::output::Output;
 use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::encode;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::sign::{self, Credentials};
 
@@ -453,7 +453,10 @@ impl Connections {
         };
         let message = format!("no response from {address} within {} ms{hint}", pending.timeout.waited_ms());
         let error = if pending.conn.is_none() && self.awaits_token {
-            ClientError { reason: Some(Reason::TokenProviderFailed), ..ClientError::new(ErrorKind::Token, "timed out while waiting for the token provider") }
+            ClientError {
+                reason: Some(Reason::TokenProviderFailed),
+                ..ClientError::new(ErrorKind::Token, "timed out while waiting for the token provider")
+            }
         } else {
             ClientError::new(ErrorKind::Timeout, message)
         };

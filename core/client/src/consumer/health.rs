@@ -2,10 +2,10 @@
 //!
 //! A failed request is reported at once. A periodic check finds the queues that stall without an error.
 
-use skylark_core::wire::reason::Reason;
 use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reason::Reason;
 
 use super::process_queue::{DeliveryState, Lock, ProcessQueue, RetryPolicy};
 use super::warnings::Warning;

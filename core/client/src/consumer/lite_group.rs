@@ -142,9 +142,7 @@ impl Client {
         let sent = assigned.lite.in_flight.take().unwrap_or_default();
         let error = match response {
             Ok(response) if response.is_success() => None,
-            Ok(response) => {
-                Some(refused(&format!("cannot subscribe to lite topics of '{topic}'"), response))
-            }
+            Ok(response) => Some(refused(&format!("cannot subscribe to lite topics of '{topic}'"), response)),
             Err(error) => Some(error),
         };
         assigned.lite.is_failing = error.is_some();

@@ -133,6 +133,6 @@ pub(crate) fn parse(queue: &MessageQueue, response: &Response<'_>) -> Result<boo
     match response.code {
         Code::SUCCESS => Ok(matches!(response.offset(), Ok(0..))),
         Code::QUERY_NOT_FOUND | Code::TOPIC_NOT_EXIST | Code::SUBSCRIPTION_GROUP_NOT_EXIST => Ok(false),
-        code => Err(refused(&format!("cannot get the group's consumer offset for {queue}"), response)),
+        _ => Err(refused(&format!("cannot get the group's consumer offset for {queue}"), response)),
     }
 }

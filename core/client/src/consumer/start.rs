@@ -138,7 +138,7 @@ impl Client {
                 let description = format!("malformed consumer offset response for {}: {cause}", assigned.queue);
                 self.on_read_failed(now, assign, &ClientError::new(ErrorKind::Malformed, description));
             }
-            (code, _) => {
+            _ => {
                 let description = format!("cannot get the group's consumer offset for {}", assigned.queue);
                 self.on_read_failed(now, assign, &refused(&description, response));
             }
@@ -203,7 +203,7 @@ impl Client {
                 self.start_at_retained(now, assign, (end.max(0) as u64).saturating_sub(tail.into()));
             }
             (Code::SUCCESS, Ok(offset)) => self.start_and_commit(now, assign, offset.max(0) as u64),
-            (code, _) => {
+            _ => {
                 let description = format!("cannot determine where to start consuming {}", assigned.queue);
                 self.on_read_failed(now, assign, &refused(&description, response));
             }

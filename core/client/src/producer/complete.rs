@@ -2,11 +2,11 @@
 
 use core::mem;
 
-use skylark_core::wire::reason::Reason;
 use skylark_core::prelude::*;
 use skylark_core::record::sys_flag;
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::Dedup;
 use skylark_core::wire::response::Response;
 
@@ -66,8 +66,7 @@ impl Client {
                 if let Some(delay) = response.quota_delay_ms().filter(|_| may_wait) {
                     self.on_send_throttled(now, id, error, delay);
                 } else if is_retryable_code(code) {
-                    let is_pause =
-                        code == Code::SERVICE_NOT_AVAILABLE || response.reason() == Some(Reason::KeysMoving);
+                    let is_pause = code == Code::SERVICE_NOT_AVAILABLE || response.reason() == Some(Reason::KeysMoving);
                     self.on_send_failed(now, id, error, !is_pause);
                 } else {
                     self.finish_send(now, id, Err(error));
@@ -111,7 +110,8 @@ impl Client {
         let broker = send.queue.as_ref().map(|queue| queue.broker.clone()).unwrap_or_default();
         let reason = format!("broker '{broker}' stored a message for topic '{}', but can still lose it", send.topic);
         let remedy = "check the broker's disk and slaves; sending it again may store a duplicate";
-        let error = ClientError { stored_on: Some((*broker).into()), ..crate::refused_with(&reason, response.code, remedy) };
+        let error =
+            ClientError { stored_on: Some((*broker).into()), ..crate::refused_with(&reason, response.code, remedy) };
         let is_half = send.sys_flag & sys_flag::TRANSACTION_PREPARED != 0;
         let rollback = response.send_receipt().ok().filter(|_| is_half).map(|half| AdminRequest::EndTransaction {
             group: send.group.to_string(),

@@ -5,6 +5,8 @@ use core::fmt;
 
 use super::object::{Value, named_value, objects};
 use crate::prelude::*;
+use crate::time::Unix;
+use crate::topic_attributes::{Retention, TopicPolicy, set_retention};
 use crate::wire::WireError;
 use crate::wire::json::{self, Reader};
 use crate::wire::types::TopicConfig;
@@ -39,6 +41,20 @@ crate::named_enum! {
     }
 }
 
+crate::named_enum! {
+    /// The effect of a reported topic on the retention of that topic in the cluster.
+    #[derive(Default)]
+    pub enum RetentionRole {
+        /// The broker takes the cluster's retention.
+        #[default]
+        Follows = "follows",
+        /// The broker had its own retention before, and the longer one prevails.
+        Offers = "offers",
+        /// A request has changed the retention, for the whole cluster.
+        Changes = "changes",
+    }
+}
+
 impl Kind {
     /// Returns whether only the brokers that a row lists have the item.
     pub const fn is_placed(self) -> bool {
@@ -65,6 +81,19 @@ impl Text {
     pub fn to_topic(&self) -> Option<TopicConfig> {
         TopicConfig::read(&mut Reader::new(self.0.as_bytes())).ok()
     }
+
+    /// Returns the retention of a topic.
+    pub fn retention(&self) -> Option<Retention> {
+        Some(TopicPolicy::of(&self.to_topic()?.attributes).retention())
+    }
+
+    /// Sets the retention of a topic.
+    pub fn set_retention(&mut self, retention: Retention) {
+        if let Some(mut topic) = self.to_topic().filter(|_| self.retention() != Some(retention)) {
+            set_retention(&mut topic.attributes, retention);
+            *self = Self::from_bytes(&topic.encode());
+        }
+    }
 }
 
 impl From<&str> for Text {
@@ -89,7 +118,7 @@ objects! {
         version: i64 = "version",
         /// The time of the last cluster-wide change, in Unix ms. It increases even if the clock does not.
         written_at: i64 = "writtenAt",
-        /// The time of the last cluster-wide deletion, in Unix ms. It remains if the item is created again.
+        /// The time of the last cluster-wide deletion or retirement, in Unix ms. It remains if the item is created again.
         deleted_at: i64 = "deletedAt",
         /// The time at which a user was last disabled or had a subject disconnected cluster-wide, in Unix ms.
         restricted_at: i64 = "restrictedAt",
@@ -117,6 +146,16 @@ objects! {
         owner: String = "owner",
         /// The version up to which the rows of deleted topics and groups are dropped.
         horizon: i64 = "horizon",
+        /// Set if an empty store created the catalog. That store may have replaced a lost one while the rest of its cluster
+        /// was down, so until this time in Unix ms, the catalog gives way to an older one that lists its brokers.
+        provisional_until: Option<i64> = "provisionalUntil",
+    }
+
+    /// A proposal for the head of a new catalog.
+    Claim {
+        head: Head = "head",
+        /// Whether a NameServer has this claim already.
+        is_seen: bool = "seen",
     }
 
     /// Summarizes a copy. Copies with equal stamps have equal rows.
@@ -142,6 +181,8 @@ objects! {
         store_id: Option<String> = "storeId",
         /// See [`StoreMark::start`].
         store_start: Option<u64> = "storeStart",
+        /// Set while a broker with its own data copies an existing catalog. The rows then do not replace its values.
+        is_joining: Option<bool> = "joining",
     }
 
     /// The part of a log that the master of a broker name has served.
@@ -183,6 +224,8 @@ objects! {
         value: Option<Text> = "value",
         /// The time at which the user was restricted for the whole cluster, in Unix ms.
         locked_out_at: Option<i64> = "lockedOutAt",
+        /// How the retention of a topic relates to the cluster's. Skylark 0.2 omits it, and keeps its own retention.
+        retention: Option<RetentionRole> = "retention",
     }
 
     /// The body of `SYNC_CATALOG`.
@@ -201,6 +244,11 @@ objects! {
         store: Option<StoreMark> = "store",
         /// The broker's value of the initial user, if that no longer accepts the initial password. Empty after a deletion.
         initial_user: Option<Text> = "initialUser",
+        claim: Option<Claim> = "claim",
+        /// The broker names of the sender's catalog, until the NameServer has that catalog.
+        members: Vec<String> = "members",
+        /// The broker's own values of the shared settings, until the cluster's are at least as safe.
+        offers: Vec<(String, String)> = "offers",
     }
 
     /// The response to `SYNC_CATALOG`.
@@ -217,6 +265,12 @@ objects! {
         /// The cluster's registered broker names. `None` while the NameServer warms up, or if one of them does not
         /// support a catalog.
         registered: Option<Vec<String>> = "registered",
+        /// The cluster's broker names that have left and are not retired. Only set if there is no catalog.
+        departed: Vec<String> = "departed",
+        /// The head of the claim that the NameServer holds, if there is no catalog.
+        claim: Option<Head> = "claim",
+        /// The offers of all brokers, for the owner.
+        offers: Vec<(String, String)> = "offers",
         /// The latest mark of the requesting broker's name.
         store: Option<StoreMark> = "store",
         /// The store ID of each broker name that has a registered master. It is empty if that master has sent no mark.
@@ -234,6 +288,8 @@ objects! {
         pending: u64 = "pending",
         /// Why the broker cannot exchange the catalog with a NameServer.
         error: Option<String> = "error",
+        /// The name of the error's [`Reason`](crate::wire::reason::Reason).
+        reason: Option<String> = "reason",
     }
 }
 
@@ -273,6 +329,13 @@ impl Row {
     /// Returns whether no broker has the item.
     pub fn is_tombstone(&self) -> bool {
         self.definition.is_none() && self.hosts().next().is_none()
+    }
+}
+
+impl Head {
+    /// Returns whether this catalog is provisional, and `other` is an older one.
+    pub fn may_yield_to(&self, other: &Self, now: Unix) -> bool {
+        self.provisional_until > Some(now.0) && other.provisional_until < self.provisional_until && self.id != other.id
     }
 }
 
@@ -329,6 +392,7 @@ impl Value for Arc<Row> {
 }
 
 named_value!(Kind, "kind of a catalog row");
+named_value!(RetentionRole, "role of a retention");
 
 impl Value for Text {
     fn read(r: &mut Reader<'_>) -> Result<Self, WireError> {

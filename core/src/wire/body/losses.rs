@@ -13,6 +13,8 @@ objects! {
         /// The broker's first start after the last import or loss of a part of its log, in Unix ms. An import writes 0.
         restored_at: Option<i64> = "importedAt",
         losses: Vec<Loss> = "losses",
+        /// Set from an import until the cluster has accepted the store.
+        is_unaccepted: Option<bool> = "unaccepted",
         /// The broker's first start after the last promotion or loss of a part of its log, in Unix ms.
         rolled_back_at: Option<i64> = "rolledBackAt",
         /// Set on a slave whose master acknowledges sends alone while no slave is in sync.
@@ -69,7 +71,7 @@ crate::named_enum! {
 
 impl LossTable {
     /// The file that an import writes.
-    pub const AFTER_IMPORT: &[u8] = br#"{"importedAt":0}"#;
+    pub const AFTER_IMPORT: &[u8] = br#"{"importedAt":0,"unaccepted":true}"#;
 }
 
 impl Loss {

@@ -5,7 +5,16 @@ use crate::prelude::*;
 
 objects! {
     SettingTable {
+        grace: Option<SavedGrace> = "retentionGrace",
         settings: Vec<SettingOverride> = "settings",
+    }
+
+    /// The retention from before `fileReservedTime` was shortened; see [`Grace`](crate::retention::Grace).
+    SavedGrace {
+        hours: u64 = "hours",
+        keeps_owed: bool = "keepsOwed",
+        /// The end of the grace, in Unix ms.
+        until: i64 = "until",
     }
 
     /// A setting that an admin request has changed.

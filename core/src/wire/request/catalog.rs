@@ -43,10 +43,8 @@ family! {
             name: &'a str = "name",
             broker: &'a str = "brokerName",
         },
-        /// Makes a broker the owner of its catalog, or of a new one if it has none (code 190029).
+        /// Makes a broker the owner of its catalog (code 190029).
         Assign = ASSIGN_CATALOG {
-            /// The broker names that a new catalog starts with, separated by semicolons.
-            brokers: &'a str = "brokers" or "",
             /// Makes the broker follow the catalog with this cluster ID instead, and discard a copy of any other.
             join: Option<&'a str> = "join",
         },

@@ -84,7 +84,6 @@ impl Broker {
         bound.reserved.extend(door.iter_mut().flat_map(Listener::take_reserved));
         let connector = Connector::new(&config.tls_client)?;
         let address = listener.address();
-        let summary = serve::summary(&config);
         restart.resync_store(&config.store_dir)?;
         let opened = startup::open_store(&config, &mut shutdown).await?;
         let acl = startup::initial_acl(&config.auth, opened.users())?;
@@ -95,6 +94,7 @@ impl Broker {
         let router = Arc::new(router.with_advertised(config.advertise.as_deref()).with_acl(&acl));
         bound.ports = Some((address, config.ha_port));
         let running = RunningBroker::start(config, opened, listener, replication, router, connector)?;
+        let summary = running.summary.clone();
         let assets = self.www.map_or(Assets::Embedded, Assets::Dir);
         let door = door.map(|door| front_door::start(door, &running, &token, &self.server, assets));
         let address = connect_address(address).to_string();

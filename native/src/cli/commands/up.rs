@@ -136,7 +136,7 @@ impl Up {
                 ..NamesrvConfig::default()
             }
         } else {
-            config.creates_catalog |= opened.is_new();
+            config.creates_catalog = true;
             pair_with_namesrv(&mut config, namesrv, broker)?
         };
         let dir = Path::new(&config.store_dir);
@@ -162,7 +162,7 @@ impl Up {
         let mut ready = Ready {
             namesrv: public(namesrv),
             broker: public(broker),
-            summary: serve::summary(&config),
+            summary: String::new(),
             grpc: grpc.map(public),
             playground: playground_url(&public(namesrv), config.tls.mode, &token, config.auth.authentication),
             client_flags: client_flags(&config),
@@ -172,6 +172,7 @@ impl Up {
         let local = Endpoint { credentials: config.auth.inner.clone(), ..Endpoint::new(config.namesrvs.clone()) };
         let running =
             RunningBroker::start(config, opened, broker_listener, replication, broker_router, connector.clone())?;
+        ready.summary.clone_from(&running.summary);
         // A peer forwards as a front door does, because clients cannot know which host has the leader.
         let (forwarder, topics) = match relay {
             Some(relay) => (

@@ -460,6 +460,7 @@ mod tests {
             "laneExpirationDays",
             "readRetiredStore",
             "promoteAt",
+            "takeOver",
             "maxEdges",
             "maxSubjectEdges",
             "edgeBehindMs",

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use skylark_core::wire::reason::Reason;
 use skylark_core::auth::MAX_READS;
 use skylark_core::auth::is_read_request;
 use skylark_core::ids::Call;
 use skylark_core::session::Incoming;
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::{Refusal, Reply};
 use tokio::time::Instant;
 
@@ -43,7 +43,8 @@ impl<M: ServerMachine> Connection<M> {
 
     /// Refuses the reads in flight, and returns the reason for closing. Completed sends still get their responses.
     pub(super) fn expire_token(&mut self) -> Result<(), CloseReason> {
-        let refusal = Refusal::new(Code::NO_PERMISSION, "the token has expired; connect again with a new token").with_reason(Reason::TokenEnded);
+        let refusal = Refusal::new(Code::NO_PERMISSION, "the token has expired; connect again with a new token")
+            .with_reason(Reason::TokenEnded);
         self.outbound.retain(|item| matches!(item, Outbound::Reply(call, _) if !is_read_request(call.code)));
         let reads = self.token.reads.drain(..);
         self.outbound.extend(reads.map(|call| Outbound::Reply(call, Reply::Refused(refusal.clone()))));

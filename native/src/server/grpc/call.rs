@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use skylark_broker::view::BrokerView as _;
-use skylark_core::wire::reason::Reason;
 use skylark_core::auth::Principal;
+use skylark_core::wire::reason::Reason;
 use skylark_grpc::{GrpcCode, GrpcError, Host as _, Method, Status, identify};
 use tokio::time::{Instant, timeout_at};
 use tracing::warn;

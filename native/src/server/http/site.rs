@@ -17,7 +17,7 @@ use super::topics::{self, Topics};
 use super::{HttpRouter, Route};
 use crate::server::budget::{Budgets, frame_timeout};
 use crate::server::engine::Engine;
-use crate::server::sign_ins::{self, Protocol, Failure, SignIn};
+use crate::server::sign_ins::{self, Failure, Protocol, SignIn};
 use crate::server::traits::{Registration, ServerMachine};
 
 /// A connection must hold this permit to send a `/metrics` response that exceeds its memory budget, which happens with

@@ -4,10 +4,10 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use skylark_admin::CatalogView;
 use skylark_admin::diagnosis::{describe_override, override_remedy};
-use skylark_admin::operator::{CatalogCopy, Difference};
-use skylark_core::wire::body::catalog::Row;
+use skylark_admin::operator::CatalogCopy;
+use skylark_core::wire::body::catalog::{CatalogStatus, Row};
 
-use super::scope::{Cluster, Scope, broker_names, print_sentence};
+use super::scope::{Cluster, Scope, print_sentence};
 use crate::terminal::CommandError;
 use crate::terminal::confirm::Confirmation;
 use crate::terminal::table::{Cell, Table, Tone};
@@ -16,7 +16,7 @@ use crate::terminal::table::{Cell, Table, Tone};
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     skylark catalog show\n  \
-    skylark catalog create broker-a\n  \
+    skylark catalog move broker-b\n  \
     skylark catalog unify user alice --from broker-b\n\n\
     One broker name owns the catalog, and every other server copies it. Changing its owner or members\n\
     requires a super user. See docs/operate/catalog.md.")]
@@ -29,16 +29,6 @@ pub struct Catalog {
 enum Action {
     /// Show the owner, each server's version, and the items that differ between brokers.
     Show(Scope),
-    /// Give a cluster a catalog. Items that differ between brokers stay as they are.
-    Create {
-        /// Broker name that will own the catalog, preferably a Raft group. Required if there are several.
-        broker: Option<String>,
-        /// Show the differences between the servers without changing anything.
-        #[arg(long)]
-        dry_run: bool,
-        #[command(flatten)]
-        scope: Scope,
-    },
     /// Make another broker the owner, even if the current one is lost.
     Move {
         /// Broker name of the new owner.
@@ -46,7 +36,7 @@ enum Action {
         #[command(flatten)]
         scope: Scope,
     },
-    /// Make a broker that has its own topics, users or catalog follow the cluster's catalog.
+    /// Make a broker that has another cluster's catalog follow this cluster's.
     Join {
         /// Broker name.
         broker: String,
@@ -73,20 +63,13 @@ enum Action {
 impl Catalog {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
         let (Action::Show(scope)
-        | Action::Create { scope, .. }
         | Action::Move { scope, .. }
         | Action::Join { scope, .. }
         | Action::Unify { scope, .. }) = &self.action;
         let cluster = scope.discover(&[], None).await?;
         match &self.action {
             Action::Show(_) => {}
-            Action::Create { broker, dry_run, .. } => {
-                return create(scope, &cluster, broker.as_deref(), *dry_run).await;
-            }
-            Action::Move { broker, .. } => {
-                find(&cluster).await?;
-                cluster.assign_catalog(broker).await?;
-            }
+            Action::Move { broker, .. } => cluster.assign_catalog(&find(&cluster).await?, broker).await?,
             Action::Join { broker, confirmation, .. } => {
                 let view = find(&cluster).await?;
                 let mut effect = format!(
@@ -110,42 +93,16 @@ impl Catalog {
     }
 }
 
-async fn create(scope: &Scope, cluster: &Cluster, broker: Option<&str>, dry_run: bool) -> Result<(), CommandError> {
-    if let Some(view) = cluster.catalog().await {
-        let Some(broker) = broker.filter(|broker| *broker != view.owner()) else { return show(scope, cluster).await };
-        return Err(CommandError::Failed(format!(
-            "the cluster already has a catalog, which {} owns; to change that, run `skylark catalog move {broker}`",
-            view.owner()
-        )));
-    }
-    scope.check_plan(cluster, false)?;
-    cluster.check_catalog_support().await?;
-    let names = broker_names(cluster);
-    let sole = names.first().copied().filter(|_| names.len() == 1);
-    let owner = broker.or(sole).filter(|name| names.contains(name)).ok_or_else(|| {
-        CommandError::Usage(format!("name the broker that will own the catalog: one of {}", names.join(", ")))
-    })?;
-    let differences = cluster.compare().await?.differences;
-    for difference in differences.iter().filter(|_| !scope.json) {
-        print_sentence(&format!("Difference: {difference}"));
-    }
-    if dry_run {
-        let differences: Value = differences.iter().map(Difference::to_json).collect();
-        let json = json!({ "owner": owner, "dryRun": true, "differences": differences });
-        return scope.report(cluster, json, || print_sentence(&format!("Dry run: {owner} would own the catalog.")));
-    }
-    cluster.assign_catalog(owner).await?;
-    show(scope, cluster).await
-}
-
 async fn find(cluster: &Cluster) -> Result<CatalogView, CommandError> {
     if let Some(view) = cluster.catalog().await {
         return Ok(view);
     }
     let copies = cluster.catalog_copies(None).await?;
-    let mut holders = copies.iter().flat_map(|copy| &copy.status).filter(|status| !status.stamp.head.id.is_empty());
-    let missing = || "the cluster has no catalog; create one with `skylark catalog create`".into();
-    Err(CommandError::Failed(holders.find_map(|status| status.error.clone()).unwrap_or_else(missing)))
+    let problem =
+        |copy: &CatalogCopy| Some(format!("{}: {}", copy.server.name, copy.problem(&CatalogStatus::default())?));
+    let cause = copies.iter().find_map(problem);
+    let cause = cause.as_deref().unwrap_or("a master creates it within seconds once it reaches every NameServer");
+    Err(CommandError::Failed(format!("the cluster has no catalog; {cause}")))
 }
 
 async fn show(scope: &Scope, cluster: &Cluster) -> Result<(), CommandError> {

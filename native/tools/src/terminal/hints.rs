@@ -12,7 +12,8 @@ const CONNECTION_ADVICE: [&str; 2] = [
 
 /// Returns the error `message` with its advice adapted to the command line.
 pub fn for_cli(message: &str) -> String {
-    let with_advice = |advice| CONNECTION_ADVICE.iter().fold(message.to_owned(), |text, generic| text.replace(generic, advice));
+    let with_advice =
+        |advice| CONNECTION_ADVICE.iter().fold(message.to_owned(), |text, generic| text.replace(generic, advice));
     match Reason::from_text(message) {
         Some(Reason::UntrustedCertificate) => {
             with_advice("check that the --tls-ca file contains the CA that signed the server's certificate")

@@ -197,7 +197,7 @@ impl World {
         let mut names = self.names_of(broker);
         names.retain(|name| master.catalog().get(Kind::Broker, name).is_some_and(|row| !is_retirement(row)));
         if !names.is_empty() {
-            self.operate(node, 0, Request::Catalog(CatalogRequest::Assign { brokers: "", join: None }));
+            self.operate(node, 0, Request::Catalog(CatalogRequest::Assign { join: None }));
         }
         for name in &names {
             let request = Request::Namesrv(Namesrv::ForgetBroker { broker: name });

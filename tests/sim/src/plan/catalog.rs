@@ -39,6 +39,7 @@ impl Plan {
                 plan.add_catalog_fault(r, at, &mut owner);
             }
         }
+        plan.add_adoption_faults(&mut Random::salted(seed, "adoption", 0));
         plan.steps.retain(|step| step.at < end);
         plan.steps.sort_by_key(|step| step.at);
         plan
@@ -78,6 +79,25 @@ impl Plan {
             self.push(at, StepKind::Change, broker, item, action);
             if r.once_in(20) {
                 self.push(at + r.below(200), StepKind::Power, self.replica_mask(broker), r.between(1, 2_000), 0);
+            }
+        }
+    }
+
+    /// Interrupts the claims, which start when the NameServers have warmed up.
+    fn add_adoption_faults(&mut self, r: &mut Random) {
+        for _ in 0..r.below(3) {
+            let at = 3_000 + r.below(500 + self.cluster.latency / 100);
+            let broker = self.random_broker(r);
+            let replicas = self.replica_mask(broker);
+            let namesrv = r.below(self.cluster.namesrvs);
+            let down = r.between(1, 15_000);
+            match r.below(4) {
+                0 => self.push(at, StepKind::Power, replicas, down, 0),
+                1 => self.push(at, StepKind::Pause, broker, down, 0),
+                2 => self.push(at, StepKind::Cut, 1 << namesrv | replicas, down, 1),
+                // A claim lasts only as long as one NameServer does.
+                _ if namesrv > 0 => self.push(at, StepKind::Kill, namesrv, down / 4, 0),
+                _ => self.push(at, StepKind::Cut, replicas, down, 1),
             }
         }
     }

@@ -390,7 +390,10 @@ impl World {
                 }
             }
             ServerEvent::StoreRefused { reason } => self.record_violation("CAT-6", reason.clone()),
-            ServerEvent::CatalogOwner { .. } => self.cover("broker learned the catalog's owner"),
+            ServerEvent::CatalogOwner { id, epoch, .. } => {
+                self.cover("broker learned the catalog's owner");
+                self.on_cluster_id(node, id, *epoch);
+            }
             ServerEvent::DiskFull { .. } => self.cover("disk usage blocked sends"),
             // The slave cannot resume replication on its own. Simulate an operator who resets its log, so that it
             // replicates the master's log from the start.
@@ -551,7 +554,7 @@ impl World {
                 } else if self.plan.cluster.catalog == 1 {
                     config.follows_catalog = true;
                     config.creates_catalog =
-                        self.is_edge_broker(node) || self.logical_broker(node) == Some(self.brokers().start);
+                        self.has_preferred_owner() && self.logical_broker(node) == Some(self.brokers().start);
                 }
                 let broker = Broker::new(config, store.log, store.recovered, tables, seed, now);
                 self.nodes[node].machine = Some(Machine::Broker(Box::new(broker), store.backend));

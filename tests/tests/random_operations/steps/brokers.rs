@@ -42,7 +42,7 @@ impl Trial {
     }
 
     pub(super) fn add_broker(&mut self) -> Option<()> {
-        (self.features.catalog && self.servers.brokers().len() < MAX_BROKERS).then_some(())?;
+        (self.servers.brokers().len() < MAX_BROKERS).then_some(())?;
         let broker = self.start_broker();
         self.recover();
         let line = format!("topic extend --all --broker {broker} --keep-order --yes --json");
@@ -110,7 +110,7 @@ impl Trial {
     }
 
     pub(super) fn lose_broker(&mut self) -> Option<()> {
-        let broker = self.draw_spare_broker().filter(|_| self.features.catalog)?;
+        let broker = self.draw_spare_broker()?;
         self.check_messages();
         self.destroy(&broker, 0, false);
         self.remove_broker(&broker);
@@ -120,7 +120,7 @@ impl Trial {
         Some(())
     }
 
-    /// Repeats a removal only if it has failed. Without a catalog, no server remembers a broker after its removal.
+    /// Repeats a removal only if it has failed.
     fn remove_with(&mut self, line: &str, mishap: Mishap) {
         if !self.attempt(line, mishap) {
             self.wait_for_servers();
@@ -138,7 +138,6 @@ impl Trial {
         }
         let file = self.random.pick(&REDUNDANT_FILES);
         match self.servers.nodes[id].role {
-            _ if !self.features.catalog => {}
             Role::Namesrv | Role::Slave | Role::Raft if self.random.one_in(2) => self.shell(&format!("rm -rf n{id}")),
             _ => self.shell(&format!("rm -rf n{id}/{file}")),
         }
@@ -147,7 +146,6 @@ impl Trial {
     }
 
     pub(super) fn use_wrong_directory(&mut self) -> Option<()> {
-        self.features.catalog.then_some(())?;
         let singles = self.servers.select(|node| node.role == Role::Single);
         let id = singles.get(self.random.below(singles.len().max(1))).copied();
         match self.random.below(4) {

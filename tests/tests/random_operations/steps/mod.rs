@@ -40,10 +40,8 @@ impl Trial {
             self.start_broker();
         }
         self.recover();
-        if self.features.catalog {
-            let owner = self.draw_broker();
-            self.run(&format!("catalog create {owner}"));
-        }
+        let owner = self.draw_broker();
+        self.insist(&format!("catalog move {owner}"));
         for topic in TOPICS {
             let kind = match topic {
                 "shop-inbox" => "LITE",
@@ -98,8 +96,6 @@ impl Trial {
         match self.random.below(4) {
             0 => format!("{mqadmin} -c DefaultCluster"),
             1 => own.into(),
-            // Without a catalog, a request to the masters does not reach the NameServers.
-            _ if !self.features.catalog => own.into(),
             _ => format!("{mqadmin} -b MASTER"),
         }
     }

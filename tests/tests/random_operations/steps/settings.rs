@@ -17,16 +17,6 @@ pub fn no_permissions(user: &'static str) -> Vec<(Fact, &'static str)> {
 
 #[expect(clippy::unnecessary_wraps, reason = "all steps have the same type")]
 impl Trial {
-    /// Changes a password or a setting. `status` compares those only with a catalog, so an operator without one must repeat a
-    /// command that reports a missed server.
-    fn change_uncompared(&mut self, line: &str, effects: &[(Fact, &str)]) {
-        if self.features.catalog {
-            self.change(line, effects);
-        } else {
-            self.complete(line, effects);
-        }
-    }
-
     pub(super) fn change_user(&mut self) -> Option<()> {
         self.features.users.then_some(())?;
         let user = self.random.pick(&USERS);
@@ -54,7 +44,7 @@ impl Trial {
             _ => {
                 let own = format!("user update {user} --password {password}");
                 let line = self.draw_form(&own, &format!("admin updateUser -u {user} -p {password}"));
-                self.change_uncompared(&line, &[(fact, password)]);
+                self.change(&line, &[(fact, password)]);
             }
         }
         Some(())
@@ -182,17 +172,14 @@ impl Trial {
     pub(super) fn change_setting(&mut self) -> Option<()> {
         let hours = self.random.pick(&["48", "100", "500"]);
         let line = format!("admin updateBrokerConfig -k fileReservedTime -v {hours}");
-        let line = self.draw_form(&format!("{line} -c DefaultCluster"), &line);
-        self.change_uncompared(&line, &[(Fact::Setting("fileReservedTime"), hours)]);
+        let line = self.draw_form(&format!("config set fileReservedTime={hours}"), &line);
+        self.change(&line, &[(Fact::Setting("fileReservedTime"), hours)]);
         Some(())
     }
 
     pub(super) fn change_catalog(&mut self) -> Option<()> {
         let broker = self.draw_broker();
-        if !self.features.catalog {
-            self.complete(&format!("catalog create {broker}"), &[]);
-            self.features.catalog = true;
-        } else if self.random.one_in(4) {
+        if self.random.one_in(4) {
             self.change(&format!("catalog join {broker} --yes --json"), &[]);
         } else {
             self.change(&format!("catalog move {broker}"), &[]);
@@ -203,6 +190,8 @@ impl Trial {
     fn set_reserved_time(&mut self, hours: &str) {
         self.run(&format!("admin updateBrokerConfig -k fileReservedTime -v {hours} -c DefaultCluster"));
         self.model.record(&[(Fact::Setting("fileReservedTime"), hours)], true);
+        // This ends the day of grace.
+        self.run("admin deleteExpiredCommitLog -c DefaultCluster --yes");
     }
 
     /// Sends more than `maxLogBytes` to a topic without a retention.

@@ -5,7 +5,6 @@
 //!
 //! Invariant: every forwarded request has a deadline, and the number in flight is limited (SEC-10).
 
-use skylark_core::wire::reason::Reason;
 use skylark_core::auth::Actions;
 use skylark_core::ids::{Call, ConnId, RequestId};
 use skylark_core::prelude::*;
@@ -17,6 +16,7 @@ use skylark_core::wire::body::connections::{
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::codes::request::CONSUME_MESSAGE_DIRECTLY;
 use skylark_core::wire::id::parse_offset_id;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::{Admin, Body, Request};
 use skylark_core::wire::response::Response;
@@ -283,7 +283,8 @@ impl<S: Store> Broker<S> {
             None if forwarded.send_result.is_some() => Err(Refusal::new(
                 Code::SYSTEM_ERROR,
                 "push reply message fail: the requesting client closed its connection",
-            ).with_reason(Reason::RequesterGone)),
+            )
+            .with_reason(Reason::RequesterGone)),
             None => Err(Refusal::new(Code::SYSTEM_ERROR, "the client closed its connection before responding")),
             Some(responses) => Ok(Some(Reply::Body(encode_member_offsets(&responses)))),
         };

@@ -89,6 +89,14 @@ impl<S: Store> Broker<S> {
             add("hiddenQueues", format!("{topic} {queues}"));
         }
         self.describe_transactions(&mut add);
+        if self.supports_catalog() {
+            for setting in self.settings.overruled(&self.config) {
+                add(&format!("overruledSetting, {setting}"), String::new());
+            }
+        }
+        if let Some(grace) = &self.settings.table.grace {
+            add("retentionGraceUntil", grace.until.to_string());
+        }
         if let Some(reason) = self.unhealthy_reason() {
             add("unreadyReason", reason.into());
             #[cfg(feature = "raft")]

@@ -1,7 +1,6 @@
 //! Handles client and admin requests about topics and queues: topic configuration, topic statistics, and message lookup
 //! by physical offset.
 
-use skylark_core::wire::reason::Reason;
 use skylark_core::auth::{Actions, Principal};
 use skylark_core::ids::{Call, LogPos};
 use skylark_core::prelude::*;
@@ -9,6 +8,7 @@ use skylark_core::record::Record;
 use skylark_core::time::Now;
 use skylark_core::wire::body::{QueueStats, TopicStats};
 use skylark_core::wire::codes::{Code, request};
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::QueueRef;
 use skylark_core::wire::types::TopicConfig;

@@ -33,6 +33,9 @@ impl<S: Store> Broker<S> {
         self.tables.merge_catalog(saved);
         self.tables.holder.is_stale |= is_outdated && self.tables.catalog.exists();
         self.tables.add_initial_user(&self.config.name);
+        if self.supports_catalog() {
+            self.prepare_offers();
+        }
     }
 
     /// Checks that the copy and a Raft entry have room for `row`.
@@ -83,6 +86,12 @@ impl<S: Store> Broker<S> {
         }
         if step.must_apply(&self.tables.holder, &|| self.local().value(row.kind, &row.name)) {
             self.apply_row(row);
+        } else if row.kind == Kind::Topic {
+            self.follow_retention(old.as_deref(), row);
+        }
+        #[cfg(not(target_family = "wasm"))]
+        if step.retires_store(&self.tables.holder) {
+            self.retire_store();
         }
         // A topic's new broker has no connection to its consumers yet.
         if row.kind == Kind::Topic && old.is_some_and(|old| old.hosts().count() < row.hosts().count()) {

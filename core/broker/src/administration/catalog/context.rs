@@ -38,6 +38,8 @@ pub(super) struct CatalogContext<'a, S: Store> {
     pub is_slave: bool,
     pub is_raft_node: bool,
     pub is_raft_follower: bool,
+    /// Whether the store was imported, and the cluster has not accepted it yet.
+    pub is_unaccepted: bool,
 }
 
 impl<S: Store> Broker<S> {
@@ -46,6 +48,7 @@ impl<S: Store> Broker<S> {
             is_slave: self.is_slave(),
             is_raft_node: self.is_raft_node(),
             is_raft_follower: self.is_raft_follower(),
+            is_unaccepted: self.losses.table.is_unaccepted.is_some(),
             catalog: &mut self.catalog,
             tables: &mut self.tables,
             writer: &mut self.writer,

@@ -2,7 +2,7 @@
 
 use skylark_core::config::BrokerConfig;
 use skylark_core::prelude::*;
-use skylark_core::wire::body::catalog::{Kind, RETIRED, STORES, StoreMark, Text};
+use skylark_core::wire::body::catalog::{Kind, RETIRED, RetentionRole, STORES, StoreMark, Text};
 use skylark_core::wire::body::placement::LITE_SINCE;
 use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, is_system_group};
 use skylark_store::Store;
@@ -37,7 +37,29 @@ impl<'a, S: Store> LocalView<'a, S> {
         let adopted = self.tables.catalog.get(kind, name).and_then(|row| row.value(&self.config.name));
         self.is_cataloged(kind, name)
             && (kind == Kind::Broker || self.broker_state() != RETIRED)
-            && (self.locked_out_at(kind, name).is_some() || self.value(kind, name).as_ref() != adopted)
+            && (self.locked_out_at(kind, name).is_some()
+                || self.value(kind, name).as_ref() != adopted
+                || kind == Kind::Topic && self.has_own_retention(name))
+    }
+
+    /// Returns whether the copy has a retention for this broker that differs from the topic's definition.
+    fn has_own_retention(&self, name: &str) -> bool {
+        let Some(row) = self.tables.catalog.get(Kind::Topic, name) else { return false };
+        let own = row.entry(&self.config.name).and_then(|entry| entry.value.as_ref());
+        own.is_some_and(|own| own.retention() != row.definition.as_ref().and_then(Text::retention))
+    }
+
+    /// Returns the effect that this broker's report of a topic has on the topic's retention.
+    pub fn retention_role(&self, name: &str) -> RetentionRole {
+        let Some(topic) = self.tables.topics.get(name) else { return RetentionRole::Follows };
+        let own = topic.policy.retention();
+        let row = self.tables.catalog.get(Kind::Topic, name);
+        match row.and_then(|row| row.value(&self.config.name)).and_then(Text::retention) {
+            Some(known) if known != own => RetentionRole::Changes,
+            Some(_) if self.has_own_retention(name) => RetentionRole::Offers,
+            None if own.is_set() || topic.is_unchanged_since_start() => RetentionRole::Offers,
+            _ => RetentionRole::Follows,
+        }
     }
 
     /// Returns whether the catalog covers an item. Each broker creates its system, retry and dead-letter topics itself,
@@ -83,6 +105,11 @@ impl<'a, S: Store> LocalView<'a, S> {
                 since.map(|(_, since)| &**since).or_else(unrecorded).map(Text::from)
             }
         }
+    }
+
+    /// Returns whether the broker has no topics, and no user but the initial one.
+    pub fn is_unused(&self) -> bool {
+        self.tables.access.users().len() <= 1 && self.names(Kind::Topic).is_empty()
     }
 
     pub fn broker_state(&self) -> &'static str {

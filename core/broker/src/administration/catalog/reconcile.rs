@@ -1,5 +1,8 @@
 //! Decides what a broker does when a row of its copy changes. `apply` carries out the decisions.
 
+#[cfg(not(target_family = "wasm"))]
+use skylark_core::catalog::is_retirement;
+use skylark_core::config::shared::is_shared;
 use skylark_core::wire::body::catalog::{Holder, Kind, Row, Text};
 
 /// The replacement of `old` by `new` in the copy of one broker.
@@ -21,6 +24,14 @@ impl Step<'_> {
         self.is_new_deletion() && !self.is_slave
     }
 
+    /// Returns whether the broker's name was retired while this store had it. The name may have a new store since.
+    #[cfg(not(target_family = "wasm"))]
+    pub fn retires_store(&self, holder: &Holder) -> bool {
+        let is_own = self.new.kind == Kind::Broker && self.new.name == self.broker && holder.name == self.broker;
+        let was_member = self.old.is_some_and(|old| !is_retirement(old));
+        is_own && was_member && !self.is_slave && (self.is_new_deletion() || is_retirement(self.new))
+    }
+
     /// Returns the index of the lockout that the owner has now adopted. A deletion ends the lockout too, which would
     /// otherwise report the user as deleted.
     pub fn ended_lockout(&self, holder: &Holder) -> Option<usize> {
@@ -39,6 +50,12 @@ impl Step<'_> {
         let before = old.and_then(|old| old.value(broker));
         // A row that merely lacks a value says nothing about an item that the broker has yet to report.
         let is_definite = value.is_some() || new.deleted_at > old.map_or(0, |old| old.deleted_at);
+        // A broker that joins keeps its values, which then become overrides. It gives no deleted user a way back.
+        let is_exempt =
+            new.kind == Kind::Setting && is_shared(&new.name) || new.kind == Kind::User && new.is_tombstone();
+        if holder.is_joining.is_some() && !is_exempt {
+            return false;
+        }
         if is_definite && new.written_at != old.map_or(0, |old| old.written_at) {
             return true;
         }

@@ -8,7 +8,7 @@ use alloc::sync::Arc;
 use skylark_core::catalog::{Draft, PAGE_BYTES, is_retirement};
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::prelude::*;
-use skylark_core::wire::body::catalog::{ACTIVE, Head, Kind, Report, ReportItem, Row};
+use skylark_core::wire::body::catalog::{Kind, Report, ReportItem, Row};
 use skylark_core::wire::reply::Refusal;
 use skylark_store::{Store, Table};
 
@@ -17,7 +17,7 @@ use crate::Broker;
 
 impl<S: Store> Broker<S> {
     pub(super) fn report_own_changes(&mut self) {
-        if !self.tables.catalog.exists() || self.is_slave() {
+        if !self.tables.catalog.exists() || self.is_slave() || self.tables.holder.is_joining.is_some() {
             return;
         }
         if core::mem::take(&mut self.tables.holder.is_stale) {
@@ -51,19 +51,6 @@ impl<S: Store> Broker<S> {
         }
     }
 
-    /// Creates a catalog that this broker owns, unless it has one. No value becomes a definition until all of `brokers` have
-    /// reported it, so no user's rights widen.
-    pub(super) fn create_catalog<'a>(&mut self, brokers: impl Iterator<Item = &'a str>) {
-        if self.tables.catalog.exists() {
-            return;
-        }
-        let owner = self.config.name.clone();
-        let id = self.catalog_context().random_id("cluster ID");
-        self.catalog_context().merge_catalog_head(&Head { id, epoch: 1, owner: owner.clone(), horizon: 0 });
-        self.set_broker_state(&owner, ACTIVE);
-        brokers.filter(|name| *name != owner).for_each(|name| self.set_broker_state(name, ACTIVE));
-    }
-
     pub(super) fn adopt_own_report(&mut self) {
         if self.local().is_catalog_owner() && self.catalog.report_save.is_none() {
             self.adopt_report(&self.catalog.report.clone());
@@ -72,7 +59,7 @@ impl<S: Store> Broker<S> {
 
     pub(super) fn adopt_report(&mut self, report: &Report) {
         for item in &report.items {
-            if let Some(draft) = self.tables.catalog.adopt(report, item) {
+            if let Some(draft) = self.tables.catalog.adopt(report, item, self.default_retention_ms()) {
                 self.write_or_log(draft);
             }
         }
@@ -84,7 +71,7 @@ impl<S: Store> Broker<S> {
         self.write_or_log(draft);
     }
 
-    fn write_or_log(&mut self, draft: Draft) {
+    pub(super) fn write_or_log(&mut self, draft: Draft) {
         if let Err(refusal) = self.write_catalog(draft) {
             self.out.push_back(Output::Event(ServerEvent::CatalogFailed { reason: refusal.remark }));
         }
@@ -153,7 +140,8 @@ impl<S: Store> CatalogContext<'_, S> {
             adopted = adopted.max(row.and_then(|row| row.entry(&self.config.name)).map_or(0, |entry| entry.report));
             bytes += 64 + name.len() + value.as_ref().map_or(0, |value| value.0.len());
             let base = row.map_or(0, |row| row.written_at);
-            items.push(ReportItem { kind: *kind, name: name.clone(), base, value, locked_out_at });
+            let retention = (*kind == Kind::Topic).then(|| self.local().retention_role(name));
+            items.push(ReportItem { kind: *kind, name: name.clone(), base, value, locked_out_at, retention });
             true
         });
         self.catalog.differing = keys;

@@ -5,6 +5,7 @@
 use alloc::sync::Arc;
 
 use super::apply::{invalid_value, parse_group};
+use crate::state::catalog::SyncLink;
 use crate::state::refusals::not_supported;
 use crate::state::refusals::{bad_body, not_master};
 use crate::{Broker, HandlerResult};
@@ -57,7 +58,7 @@ impl<S: Store> Broker<S> {
             }
             CatalogRequest::Unify { kind, name, broker } => self.unify(kind, name, broker)?,
 
-            CatalogRequest::Assign { brokers, .. } => self.assign_catalog(brokers)?,
+            CatalogRequest::Assign { .. } => self.assign_catalog()?,
         }
         self.enforce_catalog_users(Some(call.conn));
         self.drive_catalog();
@@ -85,7 +86,8 @@ impl<S: Store> Broker<S> {
         let pending = unreported.chain(&self.catalog.differing).filter(|(_, name)| name != STORES);
         CatalogStatus {
             pending: pending.count() as u64,
-            error: if self.supports_catalog() { error } else { Some(NO_CREDENTIALS.into()) },
+            reason: error.as_ref().and_then(|error| error.reason).map(|reason| reason.name().into()),
+            error: if self.supports_catalog() { error.map(|error| error.message) } else { Some(NO_CREDENTIALS.into()) },
             ..self.tables.catalog.status(self.config.shares_users())
         }
     }
@@ -288,24 +290,24 @@ impl<S: Store> Broker<S> {
         self.write_catalog(draft)
     }
 
-    fn assign_catalog(&mut self, brokers: &str) -> Result<(), Refusal> {
-        let links = &self.catalog.links;
-        if !links.iter().any(|link| link.is_registered && link.is_settled && link.error.is_none()) {
+    fn assign_catalog(&mut self) -> Result<(), Refusal> {
+        let is_linked = |link: &SyncLink| link.is_registered && link.is_settled && link.error.is_none();
+        if !self.tables.catalog.exists() || !self.catalog.links.iter().any(is_linked) {
             return Err(self.not_linked());
         }
-        if !self.tables.catalog.exists() {
-            self.create_catalog(brokers.split(';').filter(|name| settings::name(name).is_ok()));
-        } else if self.tables.catalog.head().owner != self.config.name {
+        if self.tables.catalog.head().owner != self.config.name {
             self.take_ownership();
         }
         Ok(())
     }
 
-    fn join_catalog(&mut self, id: &str) {
+    pub(super) fn join_catalog(&mut self, id: &str) {
         if self.tables.catalog.head().id != id && !id.is_empty() {
             self.tables.catalog = Catalog::default();
             self.tables.holder = Holder::default();
             self.catalog.role = None;
+            self.catalog.offers.clear();
+            self.catalog.links.iter_mut().for_each(|link| link.is_settled = false);
             self.catalog_context().merge_catalog_head(&Head { id: id.into(), ..Head::default() });
             self.create_system_topics(self.now);
         }
@@ -320,8 +322,7 @@ impl<S: Store> Broker<S> {
     fn check_owner(&self) -> Result<(), Refusal> {
         match &*self.tables.catalog.head().owner {
             _ if self.local().is_catalog_owner() => Ok(()),
-            "" => Err(illegal("this broker has no catalog; run `skylark catalog create`")),
-            owner if owner == self.config.name => Err(self.not_linked()),
+            owner if owner.is_empty() || owner == self.config.name => Err(self.not_linked()),
             owner => Err(illegal(format!(
                 "only {owner}, which owns the catalog, can make this change; start it, or run `skylark catalog move`"
             ))),

@@ -57,7 +57,12 @@ impl<S: Store> Broker<S> {
         if let Some(loss) = self.catalog.store.loss.take() {
             self.report_loss(loss);
         }
-        if self.catalog.store.has_lost && self.writer.saved_version(Table::Losses) < self.writer.version(Table::Losses)
+        if self.losses.table.is_unaccepted.take().is_some() {
+            self.catalog.store.awaits_losses = true;
+            self.writer.mark_changed(Table::Losses);
+        }
+        if (self.catalog.store.has_lost || self.catalog.store.awaits_losses)
+            && self.writer.saved_version(Table::Losses) < self.writer.version(Table::Losses)
         {
             return;
         }
@@ -84,23 +89,31 @@ impl<S: Store> CatalogContext<'_, S> {
         self.catalog.links.iter_mut().for_each(|link| link.is_store_checked = false);
     }
 
-    /// Takes a cloned or swapped store out of service until the next start. Returns whether it is out of service.
+    /// Takes a cloned, swapped or imported store out of service until the next start. Returns whether it is out of service.
     pub(super) fn refuse_wrong_store(&mut self, response: &SyncResponse) -> bool {
         let name = &self.config.name;
         let holder = &self.tables.holder;
         let is_established = holder.name == *name && self.links.namesrvs.iter().any(|link| link.has_registered);
         let has_master = self.is_slave && (!self.is_raft_node || response.masters.iter().any(|(it, _)| it == name));
-        if !is_established && !self.catalog.is_store_refused {
-            let expected = response.store.clone().or_else(|| self.local().recorded_mark());
-            let reason = if has_master {
-                replica_conflict(name, holder, expected.as_ref())
-            } else {
-                conflict(name, holder, expected.as_ref(), &response.masters)
-            };
-            if let Some(reason) = reason {
-                self.catalog.is_store_refused = true;
-                self.out.push_back(Output::Event(ServerEvent::StoreRefused { reason }));
+        let expected = response.store.clone().or_else(|| self.local().recorded_mark());
+        let reason = match () {
+            () if self.is_unaccepted
+                && response.store.is_some()
+                && !self.config.takes_over
+                && (self.is_raft_node || !self.is_slave) =>
+            {
+                Some(format!(
+                    "this store is an imported backup, and the cluster knows another store of {name}; for a drill, give this broker \
+                 its own NameServer; to replace that store, stop its brokers and start this one once with --take-over true"
+                ))
             }
+            () if is_established => None,
+            () if has_master => replica_conflict(name, holder, expected.as_ref()),
+            () => conflict(name, holder, expected.as_ref(), &response.masters),
+        };
+        if let Some(reason) = reason.filter(|_| !self.catalog.is_store_refused) {
+            self.catalog.is_store_refused = true;
+            self.out.push_back(Output::Event(ServerEvent::StoreRefused { reason }));
         }
         self.catalog.is_store_refused
     }

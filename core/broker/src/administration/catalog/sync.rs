@@ -7,15 +7,16 @@ use skylark_core::catalog::{HAS_CATALOG, WATCH_MS, seal};
 use skylark_core::ids::{ConnId, RequestId};
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::prelude::*;
-use skylark_core::wire::body::catalog::{Head, Kind, Report, SyncRequest, SyncResponse, Text};
+use skylark_core::wire::body::catalog::{Head, Report, SyncRequest, SyncResponse, Text};
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::request::{Body, CatalogRequest, Request};
 use skylark_core::wire::response::Response;
 use skylark_store::Store;
 
 use super::context::CatalogContext;
 use crate::Broker;
-use crate::state::catalog::SyncLink;
+use crate::state::catalog::{SyncError, SyncLink};
 
 /// Time after which an unanswered exchange closes the connection, in ms.
 const SYNC_TIMEOUT_MS: u64 = 24_000;
@@ -52,6 +53,7 @@ impl<S: Store> Broker<S> {
         }
         (0..self.catalog.links.len()).for_each(|at| self.catalog_context().track_connection(at));
         self.retry_deferred_rows();
+        self.drive_adoption();
         self.drive_store_mark();
         if !self.stopping && self.catalog.deferred.is_empty() {
             self.report_own_changes();
@@ -75,10 +77,15 @@ impl<S: Store> Broker<S> {
             is_owner: self.local().is_catalog_owner(),
             store: self.catalog.store.mark.clone().filter(|_| link.is_store_checked),
             initial_user: self.replaced_initial_user().filter(|_| with_users),
+            claim: self.catalog.adoption.as_ref().and_then(|adoption| adoption.claim.clone()),
+            offers: if self.catalog.is_founder() { self.catalog.offers.clone() } else { Vec::new() },
             ..SyncRequest::default()
         };
         let link = &mut self.catalog.links[at];
         request.after = (!is_follower).then(|| link.pull.take().unwrap_or(request.stamp.version));
+        if link.remote.as_ref().is_none_or(|remote| remote.version == 0) {
+            request.members = self.tables.catalog.brokers().map(String::from).collect();
+        }
         if let Some(remote) = &link.remote {
             (request.rows, link.push) = self.tables.catalog.page(link.push.unwrap_or(remote.version), with_users);
             if self.catalog.report_save.is_none() && link.sent_report != self.catalog.report.number {
@@ -117,23 +124,23 @@ impl<S: Store> Broker<S> {
         true
     }
 
-    fn finish_exchange(&mut self, at: usize, response: &Response<'_>) -> Result<(), String> {
+    fn finish_exchange(&mut self, at: usize, response: &Response<'_>) -> Result<(), SyncError> {
+        self.catalog.links[at].members = None;
         match response.code {
             Code::SUCCESS => {}
             Code::REQUEST_CODE_NOT_SUPPORTED => return Err("does not support a catalog; upgrade or replace it".into()),
-            _ => return Err(format!("refused the catalog: {}", response.remark)),
+            _ => return Err(format!("refused the catalog: {}", response.remark).as_str().into()),
         }
         let body = seal::open(self.config.auth.inner.as_ref().map(|inner| &inner.secret), response.body);
         let response = body.and_then(|body| SyncResponse::decode(&body).ok());
         let response = response.ok_or("sent a catalog that this broker cannot read; check its version")?;
         if response.stamp.head.id.is_empty() {
-            self.catalog.links[at].is_settled = true;
-            // This store may be the replacement of a lost one, and any other NameServer may still have its catalog.
-            let is_new = self.catalog.links.iter().all(|link| link.is_settled && link.error.is_none());
-            let may_create = is_new && self.config.creates_catalog && !self.is_slave();
-            if let Some(brokers) = response.registered.filter(|_| may_create) {
-                self.create_catalog(brokers.iter().map(|name| &**name));
-            }
+            self.on_catalog_missing(at, response);
+            return Ok(());
+        }
+        let yields = self.tables.catalog.head().may_yield_to(&response.stamp.head, self.now.wall);
+        if yields && response.is_member && !self.is_raft_follower() {
+            self.join_catalog(&response.stamp.head.id);
             return Ok(());
         }
         self.catalog_context().check_membership(&response)?;
@@ -142,11 +149,21 @@ impl<S: Store> Broker<S> {
         }
         let was_owner = self.local().is_catalog_owner();
         if !self.is_raft_follower() {
+            if !self.tables.catalog.exists() && !response.is_member && !self.is_slave() && !self.local().is_unused() {
+                self.tables.holder.is_joining = Some(true);
+            }
             self.catalog_context().merge_catalog_head(&response.stamp.head);
             response.rows.iter().for_each(|row| self.merge_catalog_row(row));
             response.lockouts.iter().flat_map(|lockouts| &lockouts.items).for_each(|item| self.follow_lockout(item));
         }
         self.catalog_context().plan_next_exchange(at, &response);
+        if self.catalog.links[at].is_settled
+            && !self.is_raft_follower()
+            && self.tables.holder.is_joining.take().is_some()
+        {
+            self.catalog_context().mark_catalog_changed(None);
+        }
+        self.drop_settled_offers();
         if let Some(registered) = response.registered.as_ref().filter(|_| self.local().is_current_master()) {
             self.follow_rename(registered);
         }
@@ -159,6 +176,7 @@ impl<S: Store> Broker<S> {
                 self.adopt_own_report();
             }
             response.report.inspect(|report| self.adopt_report(report));
+            self.settle_shared_settings(&response.offers);
         }
         self.notify_outdated_routes();
         Ok(())
@@ -214,36 +232,36 @@ impl<S: Store> CatalogContext<'_, S> {
         }
     }
 
-    fn set_sync_error(&mut self, at: usize, error: Option<String>) {
+    fn set_sync_error(&mut self, at: usize, mut error: Option<SyncError>) {
         let link = &mut self.catalog.links[at];
-        let error = error.map(|error| format!("NameServer {} {error}", self.links.namesrvs[at].name));
-        if let Some(reason) = error.clone() {
+        if let Some(error) = &mut error {
+            error.message = format!("NameServer {} {}", self.links.namesrvs[at].name, error.message);
             link.remote = None;
             link.is_settled = true;
-            if error != link.error && (self.tables.catalog.exists() || self.config.creates_catalog) {
-                self.out.push_back(Output::Event(ServerEvent::CatalogFailed { reason }));
+            if link.error.as_ref() != Some(error) && (self.tables.catalog.exists() || self.config.creates_catalog) {
+                self.out.push_back(Output::Event(ServerEvent::CatalogFailed { reason: error.message.clone() }));
             }
         }
         link.error = error;
     }
 
-    /// Checks that this broker may take a NameServer's catalog, whose definitions replace the broker's own.
-    fn check_membership(&self, response: &SyncResponse) -> Result<(), String> {
+    /// Checks that this broker may take a NameServer's catalog.
+    fn check_membership(&self, response: &SyncResponse) -> Result<(), SyncError> {
         let own = &self.tables.catalog.head().id;
         let id = &response.stamp.head.id;
         let name = &self.config.name;
-        let is_unused = || self.tables.access.users().len() <= 1 && self.local().names(Kind::Topic).is_empty();
-        if own == id || self.is_slave && response.is_member && !self.tables.catalog.exists() {
+        if own == id || own.is_empty() && (!self.is_slave || response.is_member || self.local().is_unused()) {
             Ok(())
-        } else if self.tables.catalog.exists() {
-            Err(format!(
+        } else if own.is_empty() {
+            Err(format!("has a catalog that the master of {name} has not joined yet; start that master")
+                .as_str()
+                .into())
+        } else {
+            let message = format!(
                 "has the catalog of cluster ID {id}, but {name} has that of {own}; check namesrvAddr, then run \
                  `skylark catalog join {name}`, or restart the NameServer if its cluster no longer exists"
-            ))
-        } else if response.is_member || is_unused() {
-            Ok(())
-        } else {
-            Err(format!("has a catalog, but {name} has its own topics or users; run `skylark catalog join {name}`"))
+            );
+            Err(SyncError { message, reason: Some(Reason::MustJoin) })
         }
     }
 

@@ -1,6 +1,7 @@
 //! Reports and changes the state of a drain.
 
 use skylark_core::ids::Call;
+use skylark_core::output::{Output, ServerEvent};
 use skylark_core::prelude::*;
 use skylark_core::time::Now;
 use skylark_core::wire::body::drain::{
@@ -259,6 +260,19 @@ impl<S: Store> Broker<S> {
     fn wake_readers(&mut self, now: Now) {
         let readers = self.parked.pulls.take_selected(None, &|pull| pull.group == READER_GROUP);
         self.wake_pulls(now, readers);
+    }
+
+    /// Takes this store out of service for good, because an operator retired its broker while it was away (CAT-9).
+    pub(crate) fn retire_store(&mut self) {
+        if self.drain_state() != DrainState::Retired {
+            self.set_drain_values(&[(STATE, DrainState::Retired.name())]);
+            let reason = format!(
+                "{} was retired, so its store stays out of the cluster; stop this broker, or start it with an empty data \
+                 directory; to read the store, see docs/operate/grow.md#abandon-a-broker",
+                self.config.name
+            );
+            self.out.push_back(Output::Event(ServerEvent::StoreRefused { reason }));
+        }
     }
 
     pub(super) fn set_drain_values(&mut self, values: &[(&str, &str)]) {

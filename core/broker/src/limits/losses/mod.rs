@@ -122,6 +122,7 @@ impl<S: Store> Broker<S> {
         self.losses.table.was_slave = self.config.role == Role::Slave && !self.config.raft.enabled;
         let started_at = self.statistics.started.wall.0;
         self.losses.table.restored_at = saved.restored_at;
+        self.losses.table.is_unaccepted = saved.is_unaccepted;
         self.losses.table.rolled_back_at = saved.rolled_back_at;
         if saved.restored_at == Some(0) {
             self.losses.table.restored_at = is_writer.then_some(started_at);

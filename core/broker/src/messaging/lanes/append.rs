@@ -6,7 +6,6 @@ use crate::state::log::AppendResult;
 use crate::state::put::{Destination, PutError};
 use crate::state::refusals::illegal;
 use crate::state::statistics::MessageKind;
-use skylark_core::wire::reason::Reason;
 use skylark_core::ids::{Call, ConnId, QueueOffset};
 use skylark_core::planted::{Bug, planted};
 use skylark_core::prelude::*;
@@ -16,6 +15,7 @@ use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::lane::MAX_POSITION;
 use skylark_core::wire::names::LANE_TOPIC;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_store::Store;
 use skylark_store::light::lanes::LaneId;
@@ -57,7 +57,8 @@ impl<S: Store> Broker<S> {
                 format!("lane [{name}] ends at {end}, not {expected}; open it again")
             }
             Some(writer) if writer.displaced == Some(conn) => {
-                let remark = format!("another writer opened lane [{name}]; give each bridge or outbox a name of its own");
+                let remark =
+                    format!("another writer opened lane [{name}]; give each bridge or outbox a name of its own");
                 return Err(Refusal::new(Code::LANE_CONFLICT, remark).with_reason(Reason::LaneTaken));
             }
             _ => format!("lane [{name}] is not open on this connection; open it again"),

@@ -5,17 +5,15 @@
 
 use crate::Broker;
 use crate::state::tables::topics::Topic;
-use skylark_core::wire::reason::Reason;
 use skylark_core::prelude::*;
 use skylark_core::record::properties::{self, SHARDING_KEY, SystemProperties};
 use skylark_core::record::{batch, java_hash};
 use skylark_core::time::Unix;
 use skylark_core::topic_attributes::TopicType;
-use skylark_core::wire::body::placement::{
-    KEYS_MOVING, MAX_KEY_ROUTE_AGE_MS, PAUSED, key_queue, parse_key_queues,
-};
+use skylark_core::wire::body::placement::{KEYS_MOVING, MAX_KEY_ROUTE_AGE_MS, PAUSED, key_queue, parse_key_queues};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::BRIDGE_GROUP_PREFIX;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::request::SendMessage;
 use skylark_core::wire::types::TopicConfig;
@@ -94,6 +92,7 @@ impl<S: Store> Broker<S> {
         } else {
             "are paused while they move to other queues; retry later, or repeat the command that moves them if it was interrupted"
         };
-        Err(Refusal::new(Code::SYSTEM_BUSY, format!("the sharding keys of topic [{}] {reason}", send.topic)).with_reason(Reason::KeysMoving))
+        Err(Refusal::new(Code::SYSTEM_BUSY, format!("the sharding keys of topic [{}] {reason}", send.topic))
+            .with_reason(Reason::KeysMoving))
     }
 }

@@ -6,13 +6,13 @@
 use super::light::without_light;
 use crate::Broker;
 use crate::state::put::PutError;
-use skylark_core::wire::reason::Reason;
 use skylark_core::ids::Call;
 use skylark_core::machine::Admission;
 use skylark_core::prelude::*;
 use skylark_core::record::properties::{self, PUSH_REPLY_TIME, REPLY_TO_CLIENT, SUBJECT, SystemProperties};
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::{Positions, Refusal};
 use skylark_core::wire::request::{Body, ProducerRequest, Request, SendMessage};
 use skylark_store::Store;

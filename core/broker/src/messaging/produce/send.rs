@@ -12,7 +12,6 @@
 use alloc::borrow::Cow;
 use core::net::SocketAddr;
 
-use skylark_core::wire::reason::Reason;
 use skylark_core::config::FlushMode;
 use skylark_core::ids::Call;
 use skylark_core::machine::Admission;
@@ -26,6 +25,7 @@ use skylark_core::record::{NewRecord, batch, tag_code};
 use skylark_core::time::Now;
 use skylark_core::wire::body::drain::DrainState;
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::{Positions, Refusal, Reply, SendResponse};
 use skylark_core::wire::request::{Attempt, SendMessage};
 use skylark_core::wire::types::TopicConfig;
@@ -633,7 +633,8 @@ impl<S: Store> Broker<S> {
 
 #[cold]
 fn lite_required(topic: &str) -> Refusal {
-    illegal(&format!("topic [{topic}] has type LITE, but a message names no lite topic; set the property __LITE_TOPIC")).with_reason(Reason::LiteTopicRequired)
+    illegal(&format!("topic [{topic}] has type LITE, but a message names no lite topic; set the property __LITE_TOPIC"))
+        .with_reason(Reason::LiteTopicRequired)
 }
 
 /// Returns `properties` without the reserved properties that only brokers may set.

@@ -3,12 +3,12 @@
 
 mod tag_scan;
 
-use skylark_core::wire::reason::Reason;
 use skylark_core::ids::{Call, LogPos};
 use skylark_core::prelude::*;
 use skylark_core::record::{Record, properties};
 use skylark_core::time::Unix;
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::QueryMessage;
 use skylark_store::index::{IndexResult, keys};

@@ -10,12 +10,14 @@ use skylark_core::ids::{Call, ConnId, LogPos, RequestId};
 use skylark_core::ordered::OrdSet;
 use skylark_core::prelude::*;
 use skylark_core::time::Instant;
-use skylark_core::wire::body::catalog::{Kind, Report, Row, Stamp, StoreMark, Text};
+use skylark_core::wire::body::catalog::{Claim, Head, Kind, Report, Row, Stamp, StoreMark, Text};
 use skylark_core::wire::body::losses::Loss;
+use skylark_core::wire::reason::Reason;
 use skylark_store::StoreRequest;
 
 /// The state that a broker does not save.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct CatalogState {
     /// The source of a new cluster ID or store ID.
     pub seed: u64,
@@ -50,8 +52,39 @@ pub struct CatalogState {
     /// The end of the log at startup, until the broker first serves it. `None` if the broker copies another log.
     pub opened_end: Option<LogPos>,
     pub store: StoreState,
-    /// Whether the store belongs to another broker name.
+    /// Whether the store must not serve under this broker's name.
     pub is_store_refused: bool,
+    /// Set while no NameServer has a catalog.
+    pub adoption: Option<Adoption>,
+    /// Whether the broker had no topics at startup.
+    pub started_empty: bool,
+    /// Whether a NameServer has had no catalog for this broker, which has none either.
+    pub has_preceded_catalog: bool,
+    /// This broker's values of the shared settings from before it followed the cluster's.
+    pub offers: Vec<(String, String)>,
+}
+
+/// A master's progress toward a new catalog.
+#[derive(Debug)]
+pub struct Adoption {
+    /// The time since which all NameServers have reported no catalog.
+    pub since: Instant,
+    /// The claim that the exchanges propose.
+    pub claim: Option<Claim>,
+    pub wake_at: Option<Instant>,
+}
+
+/// Why a broker cannot exchange the catalog with a NameServer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SyncError {
+    pub message: String,
+    pub reason: Option<Reason>,
+}
+
+impl From<&str> for SyncError {
+    fn from(message: &str) -> Self {
+        Self { message: message.into(), reason: None }
+    }
 }
 
 impl CatalogState {
@@ -59,10 +92,20 @@ impl CatalogState {
         Self { seed, opened_end, ..Self::default() }
     }
 
+    /// Returns whether the broker is not a new member of an existing cluster. Only then do its `offers` count.
+    pub fn is_founder(&self) -> bool {
+        !self.started_empty || self.has_preceded_catalog
+    }
+
     pub fn deadline(&self) -> Option<Instant> {
         let waits = self.waiters.first().map(|(.., at)| *at).into_iter();
         let requests = self.links.iter().filter_map(|link| link.pending).map(|(_, at)| at);
-        waits.chain(requests).chain(self.deferred.first().map(|(_, at)| *at)).chain(self.store.deadline).min()
+        let timers = [
+            self.deferred.first().map(|(_, at)| *at),
+            self.store.deadline,
+            self.adoption.as_ref().and_then(|it| it.wake_at),
+        ];
+        waits.chain(requests).chain(timers.into_iter().flatten()).min()
     }
 
     /// Returns whether the first transfer with a NameServer over `conn` has completed or failed.
@@ -88,6 +131,8 @@ pub struct StoreState {
     /// Whether the store lacks messages, and their loss until it is reported.
     pub has_lost: bool,
     pub loss: Option<Loss>,
+    /// Whether the first mark waits for the save that records the acceptance of an imported store.
+    pub awaits_losses: bool,
     /// The save of the copy that makes the store's ID durable.
     pub id_save: Version,
     /// The number of stored messages, and the end of the log when that number last changed.
@@ -131,5 +176,9 @@ pub struct SyncLink {
     pub repaired: i64,
     /// The number of the report that the NameServer has.
     pub sent_report: i64,
-    pub error: Option<String>,
+    /// If the NameServer has no catalog and is ready for one, the broker names that it knows.
+    pub members: Option<Vec<String>>,
+    /// The claim that a NameServer without a catalog holds.
+    pub claim: Option<Head>,
+    pub error: Option<SyncError>,
 }

@@ -3,13 +3,13 @@
 use alloc::sync::Arc;
 use core::net::{Ipv4Addr, SocketAddr};
 
-use skylark_core::wire::reason::Reason;
 use skylark_core::auth::{Actions, Subject, is_read_request};
 use skylark_core::config::Quota;
 use skylark_core::ids::ConnId;
 use skylark_core::prelude::*;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::encode;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::SendMessage;
 use skylark_store::Store;
@@ -31,7 +31,8 @@ pub fn revoked() -> Refusal {
     Refusal::new(
         Code::NO_PERMISSION,
         "the token role has changed, or the subject was disconnected; connect again with a new token",
-    ).with_reason(Reason::TokenEnded)
+    )
+    .with_reason(Reason::TokenEnded)
 }
 
 impl<S: Store> Broker<S> {

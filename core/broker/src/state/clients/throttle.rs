@@ -1,10 +1,10 @@
 //! Enforces topic and client quotas on sends and pulls. `clients::quotas` tracks the usage.
 
-use skylark_core::wire::reason::Reason;
 use skylark_core::ids::ConnId;
 use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::Refusal;
 use skylark_store::Store;
 
@@ -33,7 +33,8 @@ impl<S: Store> Broker<S> {
         if let Some(key) = self.tables.topics.get(topic).map(|topic| topic.key) {
             let quota_name = || format!("send quota of topic [{topic}]");
             let refuse = |ms| {
-                quota_exceeded(Code::SYSTEM_BUSY, &quota_name(), "topicMessagesPerSecond, topicBytesPerSecond", ms).with_reason(Reason::TopicQuota)
+                quota_exceeded(Code::SYSTEM_BUSY, &quota_name(), "topicMessagesPerSecond, topicBytesPerSecond", ms)
+                    .with_reason(Reason::TopicQuota)
             };
             self.clients.quotas.check(now, QuotaKey::Topic(key)).map_err(refuse)?;
         }

@@ -50,7 +50,7 @@ use topic_sizes::TopicSizes;
 use watermarks::AckQueue;
 pub use watermarks::{AckOutcome, Watermark, WatermarkSet};
 
-use skylark_core::config::{BrokerConfig, FlushMode};
+use skylark_core::config::BrokerConfig;
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::output::ServerEvent;
 use skylark_core::planted::{Bug, planted};
@@ -119,6 +119,8 @@ pub struct Log<S: Store, A> {
     deliveries: VecDeque<(LogPos, Delivery)>,
     /// The durability levels, such as flushed or committed, that a message must reach before consumers can read it.
     visibility: WatermarkSet,
+    /// The visible position at the last change of the flush mode, which must not hide a message again.
+    min_visible: LogPos,
     last_dispatched_at: Unix,
     /// Start position of the last record.
     last: Option<LogPos>,
@@ -176,10 +178,7 @@ impl<S: Store, A> Log<S, A> {
         // If the driver has not written recovery's checkpoint, the files cover the log only up to the position where
         // recovery started scanning.
         let checkpointed = if is_deferred { report.scanned_from } else { checkpoint.queues };
-        let visibility = match config.flush {
-            FlushMode::Sync if !planted(Bug::ShowBeforeFlush) => WatermarkSet::WRITTEN.with(Watermark::Flushed),
-            _ => WatermarkSet::WRITTEN,
-        };
+        let visibility = WatermarkSet::visible_with(config.flush);
         let sizes = TopicSizes::new(segment, &queues);
         let cap = Cap::new(config.max_log_bytes, queues.kept.disk_bytes());
         Self {
@@ -193,6 +192,7 @@ impl<S: Store, A> Log<S, A> {
             deliveries,
             dedup,
             visibility,
+            min_visible: LogPos(0),
             last_dispatched_at: Unix(checkpoint.log_time_ms),
             last,
             replicated: first,

@@ -2,6 +2,7 @@
 //! preallocation and replication.
 
 use super::*;
+use skylark_core::config::FlushMode;
 use skylark_core::prelude::*;
 use skylark_store::ReadResult;
 use skylark_store::checkpoint::Checkpoint;

@@ -3,7 +3,9 @@
 
 use alloc::collections::VecDeque;
 
+use skylark_core::config::FlushMode;
 use skylark_core::ids::LogPos;
+use skylark_core::planted::{Bug, planted};
 use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_store::Store;
@@ -33,6 +35,14 @@ const BEYOND_WRITTEN: [Watermark; 3] = [Watermark::Flushed, Watermark::Replicate
 pub struct WatermarkSet(u8);
 
 impl WatermarkSet {
+    /// Returns the watermarks that a message must reach before it is visible on a broker without Raft.
+    pub(super) fn visible_with(mode: FlushMode) -> Self {
+        match mode {
+            FlushMode::Sync if !planted(Bug::ShowBeforeFlush) => Self::WRITTEN.with(Watermark::Flushed),
+            _ => Self::WRITTEN,
+        }
+    }
+
     /// The set that contains only [`Watermark::Written`].
     pub const WRITTEN: Self = Self(1 << Watermark::Written as u8);
 
@@ -145,7 +155,15 @@ impl<S: Store, A> Log<S, A> {
 
     /// Returns the position below which messages are visible to consumers.
     pub fn visible(&self) -> LogPos {
-        self.min_watermark(self.visibility)
+        self.min_watermark(self.visibility).max(self.min_visible.min(self.commit_log.written()))
+    }
+
+    /// Changes the condition for visibility on a broker without Raft.
+    pub fn set_flush_mode(&mut self, mode: FlushMode) {
+        self.min_visible = self.visible();
+        self.visibility = WatermarkSet::visible_with(mode);
+        self.request_flush(self.end());
+        self.dispatch_visible();
     }
 
     /// Records that the log is replicated to slaves, or committed by Raft, up to `position`. `watermark` selects which

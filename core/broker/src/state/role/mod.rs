@@ -32,7 +32,7 @@ impl<S: Store> Broker<S> {
 
     /// Returns why this broker must neither register with NameServers nor serve messages, or `None` if it may.
     pub(crate) fn exclusion(&self) -> Option<&'static str> {
-        let refusal = "this broker has the store of another broker; see its log";
+        let refusal = "this broker's store must not serve under its name; see its log";
         self.catalog.is_store_refused.then_some(refusal).or_else(|| self.raft_exclusion())
     }
 

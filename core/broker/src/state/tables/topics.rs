@@ -53,6 +53,12 @@ pub struct Topic {
     changed_version: i64,
 }
 
+impl Topic {
+    pub fn is_unchanged_since_start(&self) -> bool {
+        self.changed_version < 0
+    }
+}
+
 fn count_retention(policy: &TopicPolicy) -> usize {
     usize::from(policy.has_retention() || policy.recovery.is_some())
 }

@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::tests::light::{ANN, wait};
-use skylark_core::wire::reason::Reason;
 use skylark_core::record::properties::{LANE_ENTRY, LITE_TOPIC, MULTI_DISPATCH};
 use skylark_core::wire::names::LANE_TOPIC;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::request::Admin;
 
 fn send_batch(world: &mut World, end: u64, messages: &[&[(&str, &str)]]) -> Option<Reply<ChunkSlice>> {

@@ -1,8 +1,9 @@
-//! `skylark config`: writes and validates configuration files, and shows the effective settings.
+//! `skylark config`: writes and validates configuration files, and shows and changes the effective settings.
 
 mod init;
 mod issue;
 mod renew;
+mod set;
 
 use std::path::{Path, PathBuf};
 
@@ -65,6 +66,11 @@ enum ConfigCommand {
         after_help = "Examples:\n  skylark config describe\n  skylark config describe fileReservedTime --broker 10.0.0.4:10911"
     )]
     Describe(Box<Describe>),
+    /// Change settings of all brokers, including those that are down or join later.
+    #[command(
+        after_help = "Examples:\n  skylark config set autoCreateTopicEnable=false\n  skylark config set fileReservedTime=720 flushDiskType=SYNC_FLUSH"
+    )]
+    Set(Box<set::Set>),
     /// Show the settings that a broker would start with, before runtime changes, and the source of each value.
     #[command(after_help = "Example:\n  skylark config show --config broker.conf --flush async")]
     Show(SettingsArgs<AnyBrokerSchema>),
@@ -104,6 +110,7 @@ impl Config {
                 check_namesrv(settings)
             }),
             ConfigCommand::Describe(describe) => describe.run().await,
+            ConfigCommand::Set(set) => set.run().await,
             ConfigCommand::Show(settings) => {
                 let mut settings = settings.resolve_with_env()?;
                 if let Some(peers) = Peers::load(&settings)? {

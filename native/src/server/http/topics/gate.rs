@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use hyper::HeaderMap;
-use skylark_core::wire::reason::Reason;
 use skylark_core::auth::{AccessControl, Principal, Token};
 use skylark_core::time::Unix;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::request::Request;
 use skylark_http::{ApiError, Caller, auth};

@@ -9,7 +9,6 @@ use skylark_admin::Invocation;
 use skylark_admin::operator::{Broker, parse_records};
 use skylark_bridge::Endpoint;
 use skylark_client::Connector;
-use skylark_core::wire::reason::Reason;
 use skylark_core::ordered::OrdMap;
 use skylark_core::record::{Record, queue_offset};
 use skylark_core::wire::body::pop::ModeTable;
@@ -17,6 +16,7 @@ use skylark_core::wire::body::{GroupConfig, GroupTable, KeyValues, OffsetTable, 
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::json::Reader;
 use skylark_core::wire::light::is_light;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::request::{Admin, Group, Pop, QueueRef, Request};
 use skylark_core::wire::types::TopicConfig;
 
@@ -90,7 +90,7 @@ impl Inventory {
         let cluster = Cluster::discover(invocation, &[], None).await?;
         check_plan(&cluster, false)?;
         if let Some(name) = cluster.departed_brokers().await.first() {
-            let message = format!("broker {name} is down; start it, or retire it with `skylark status --forget`");
+            let message = format!("broker {name} is down; start it, or retire it with `skylark retire`");
             return Err(CommandError::Failed(message));
         }
         let masters = concurrently(cluster.brokers().into_iter().map(|broker| Master::read(&cluster, broker))).await?;

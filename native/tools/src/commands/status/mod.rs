@@ -3,7 +3,7 @@
 //! `skylark_admin::diagnosis` finds the problems, `summary` totals the lag and the dead letters, and `output` prints the
 //! result.
 //!
-//! Invariant: without `--acknowledge` or `--forget`, the command changes nothing.
+//! Invariant: without `--acknowledge`, the command changes nothing.
 
 pub(super) mod bridges;
 mod output;
@@ -16,9 +16,8 @@ use clap::Args;
 use skylark_admin::Invocation;
 use skylark_admin::diagnosis::survey::{self, Expected, ReplicaSet, Survey};
 use skylark_admin::diagnosis::{Health, diagnose};
-use skylark_admin::operator::Cluster;
 use skylark_core::time::Unix;
-use skylark_core::wire::request::{Admin, Namesrv, Request};
+use skylark_core::wire::request::{Admin, Request};
 
 use self::probe::TimedTransport;
 use super::admin::transport::set_tls;
@@ -47,10 +46,6 @@ pub struct Status {
     /// Acknowledge the lost messages that this run reports, so that later runs omit them.
     #[arg(long)]
     acknowledge: bool,
-    /// Make the NameServers forget a stopped broker before the check. Its lite topics start again on another broker.
-    /// Unlike `skylark retire`, this leaves bridges waiting for the broker.
-    #[arg(long, value_name = "NAME")]
-    forget: Option<String>,
     /// Print the result as one line of JSON.
     #[arg(long)]
     json: bool,
@@ -69,9 +64,6 @@ impl Status {
         set_tls(self.cluster.tls.connector()?);
         let namesrvs = self.cluster.namesrv.split(';').map(String::from).collect();
         let prober = Invocation::new(transport, namesrvs, self.cluster.auth.credentials()?);
-        if let Some(broker) = &self.forget {
-            forget_broker(&prober, broker).await?;
-        }
         let expected: Vec<_> = self.expect.into_iter().map(|name| Expected { name, address: String::new() }).collect();
         let survey = survey::collect(&prober, &expected).await;
         let diagnosis = diagnose(&survey);
@@ -91,20 +83,6 @@ impl Status {
             Health::Unavailable => 4,
         })
     }
-}
-
-async fn forget_broker(prober: &Invocation, broker: &str) -> Result<(), CommandError> {
-    for address in &prober.namesrvs {
-        let result = prober.probe(address, Request::Namesrv(Namesrv::ForgetBroker { broker })).await;
-        result.map_err(|failure| {
-            CommandError::Failed(escape::line(&format!("cannot forget {broker} at {address}: {}", failure.reason())))
-        })?;
-    }
-    // Without a registered broker, no catalog can be changed.
-    if let Ok(cluster) = Cluster::discover(prober.clone(), &[], None).await {
-        cluster.retire_in_catalog(broker).await?;
-    }
-    Ok(())
 }
 
 async fn acknowledge_losses(prober: &Invocation, survey: &Survey) -> Result<(), CommandError> {

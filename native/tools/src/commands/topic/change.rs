@@ -167,6 +167,10 @@ impl Change {
                 pluralize(after.read_queues, "read queue")
             )));
         }
+        let sets_retention = self.change().attributes.iter().any(|(name, _)| RETENTION_ATTRIBUTES.contains(&&**name));
+        if sets_retention && !self.brokers.names.is_empty() {
+            cluster.check_retention_scope(&plan).await?;
+        }
         self.keys.warn(cluster, &plan).await;
         let shortening = cluster.shortening(&plan).await;
         let is_final = self.confirmation.yes;
@@ -179,7 +183,6 @@ impl Change {
             return Ok((plan, shortened));
         }
         let updates = self.keys.apply(&self.scope, cluster, vec![plan.clone()]).await?;
-        let sets_retention = self.change().attributes.iter().any(|(name, _)| RETENTION_ATTRIBUTES.contains(&&**name));
         if is_final && sets_retention {
             cluster.end_recovery(&updates).await;
         }

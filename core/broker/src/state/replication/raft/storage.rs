@@ -12,6 +12,7 @@ use raft::{GetEntriesContext, RaftState, Result, Storage, StorageError};
 use skylark_core::ids::LogPos;
 use skylark_core::prelude::*;
 use skylark_core::wire::ha::MAX_RAFT_BYTES;
+use skylark_core::wire::types::GENERATION_TERMS;
 
 /// Maximum size in bytes of a committed entry that is sent in an append message.
 const MAX_ENTRY_BYTES: u64 = MAX_RAFT_BYTES as u64 / 2;
@@ -196,9 +197,6 @@ pub fn conf_state_of(members: &[skylark_core::wire::body::RaftMember]) -> ConfSt
 /// Log space reserved for an entry marker (the record that ends a Raft entry), in bytes, excluding the metadata changes
 /// that the marker carries.
 pub const ENTRY_MARKER_BYTES: usize = 1024;
-
-/// Number of terms in a generation. A group that held an election every second would use them up in 31 years.
-pub const GENERATION_TERMS: u64 = 1_000_000_000;
 
 /// Returns whether a node in `term` inherited `entry` from an earlier Raft group.
 pub fn is_inherited(entry: &Entry, term: u64) -> bool {

@@ -9,9 +9,9 @@ use raft::eraftpb::Entry;
 
 use super::context::RaftContext;
 use crate::state::log::Watermark;
-use crate::state::replication::raft::storage::GENERATION_TERMS;
 use skylark_core::ids::LogPos;
 use skylark_core::record::raft_marker::RAFT_TOPIC;
+use skylark_core::wire::types::GENERATION_TERMS;
 use skylark_store::{Store, Table};
 
 impl<S: Store> RaftContext<'_, S> {

@@ -1,0 +1,75 @@
+//! Keeps one value per cluster of each shared setting, and one retention per topic (CAT-8).
+//!
+//! The brokers that a cluster had before these values offer their own, and the safest one prevails. After that, only a
+//! request changes a value, and it does so for the whole cluster.
+
+use skylark_core::config::SETTINGS;
+use skylark_core::config::shared::{SHARED_SETTINGS, prevailing};
+use skylark_core::prelude::*;
+use skylark_core::settings;
+use skylark_core::topic_attributes::{TopicPolicy, set_retention};
+use skylark_core::wire::body::catalog::{Kind, Row, Text};
+use skylark_store::Store;
+
+use crate::Broker;
+
+impl<S: Store> Broker<S> {
+    /// Notes this broker's values of the shared settings that its copy does not have yet. Runs at startup.
+    pub(super) fn prepare_offers(&mut self) {
+        self.catalog.started_empty = self.local().names(Kind::Topic).is_empty();
+        for key in SHARED_SETTINGS {
+            if self.tables.catalog.get(Kind::Setting, key).is_none_or(|row| row.definition.is_none()) {
+                self.catalog.offers.push((key.into(), self.setting_text(key)));
+            }
+        }
+    }
+
+    /// Drops the offers that the cluster's values have caught up with.
+    pub(super) fn drop_settled_offers(&mut self) {
+        let catalog = &self.tables.catalog;
+        let is_founder = self.catalog.is_founder();
+        self.catalog.offers.retain(|(key, offer)| {
+            let Some(value) = catalog.get(Kind::Setting, key).and_then(|row| row.definition.as_ref()) else {
+                return true;
+            };
+            is_founder && prevailing(key, [&**offer, &*value.0].into_iter()) != Some(&value.0)
+        });
+    }
+
+    /// Gives each shared setting the value that prevails among its row and `offers`. Runs on the owner.
+    pub(super) fn settle_shared_settings(&mut self, offers: &[(String, String)]) {
+        for key in SHARED_SETTINGS {
+            let mut draft = self.tables.catalog.draft(Kind::Setting, key);
+            let own = draft.definition.is_none().then(|| self.setting_text(key));
+            let known: Vec<Text> = draft.variants().filter_map(|value| value.clone()).collect();
+            let offered = offers.iter().filter(|(name, _)| name == key).map(|(_, value)| &**value);
+            let values = known.iter().map(|value| &*value.0).chain(offered).chain(own.as_deref());
+            let Some(value) = prevailing(key, values).map(Text::from) else { continue };
+            if own.is_some() || known.iter().any(|known| *known != value) {
+                draft.set_all(Some(&value));
+                self.write_or_log(draft);
+            }
+        }
+    }
+
+    /// Takes a topic's retention from a row that another broker's report has changed.
+    pub(super) fn follow_retention(&mut self, old: Option<&Row>, new: &Row) {
+        let retention_in = |row: &Row| row.value(&self.config.name).and_then(Text::retention);
+        let (Some(topic), Some(wanted)) = (self.tables.topics.get(&new.name), retention_in(new)) else { return };
+        let own = TopicPolicy::of(&topic.config.attributes).retention();
+        // A change that this broker has yet to report stays, and then becomes the cluster's.
+        let is_outdated = match old.and_then(retention_in) {
+            Some(before) => own == before,
+            None => !own.is_set() || wanted.covers(own, self.default_retention_ms()),
+        };
+        if own != wanted && is_outdated && !self.is_slave() {
+            let mut config = topic.config.clone();
+            set_retention(&mut config.attributes, wanted);
+            self.set_topic(self.now, config);
+        }
+    }
+
+    fn setting_text(&self, key: &str) -> String {
+        settings::find(SETTINGS, key).map(|setting| (setting.get)(&self.config)).unwrap_or_default()
+    }
+}

@@ -1,0 +1,41 @@
+//! `skylark config set`: changes the settings of a running cluster.
+
+use clap::Args;
+use serde_json::{Value, json};
+use skylark_core::config::shared::RETENTION;
+use skylark_tools::commands::scope::{Scope, print_notes, print_sentence};
+use skylark_tools::terminal::CommandError;
+
+#[derive(Debug, Args)]
+pub(super) struct Set {
+    /// Setting and its new value. `skylark config describe` lists the settings.
+    #[arg(value_name = "KEY=VALUE", required = true, value_parser = parse_setting)]
+    settings: Vec<(String, String)>,
+    #[command(flatten)]
+    scope: Scope,
+}
+
+fn parse_setting(text: &str) -> Result<(String, String), String> {
+    let setting = text.split_once('=').filter(|(key, _)| !key.is_empty() && !text.contains(char::is_control));
+    let (key, value) = setting.ok_or("expected KEY=VALUE on one line, such as fileReservedTime=720")?;
+    Ok((key.trim().into(), value.trim().into()))
+}
+
+impl Set {
+    pub(super) async fn run(self) -> Result<(), CommandError> {
+        let cluster = self.scope.discover(&[], None).await?;
+        cluster.skip_brokers_without_master();
+        let brokers = cluster.set_broker_settings(&self.settings).await?;
+        if self.settings.iter().any(|(key, _)| key == RETENTION) {
+            print_notes(vec![format!(
+                "note: a shorter {RETENTION} deletes nothing for a day; to end that day, run: skylark admin deleteExpiredCommitLog"
+            )]);
+        }
+        let settings: Value = self.settings.iter().cloned().collect();
+        self.scope.report(&cluster, json!({ "settings": settings, "brokers": brokers }), || {
+            for (key, value) in &self.settings {
+                print_sentence(&format!("Set {key} to {value} on {}.", brokers.join(", ")));
+            }
+        })
+    }
+}
