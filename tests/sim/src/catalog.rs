@@ -198,6 +198,7 @@ impl World {
             Action::Set if is_update && !has_item(other) => Some((None, false)),
             _ => Some((value, is_binding)),
         };
+        let is_original = master.catalog().head().id == self.catalog.converged.head().id;
         let change = Change {
             id,
             broker,
@@ -205,7 +206,7 @@ impl World {
             effects: self.brokers().filter_map(|other| Some((other, effect(other)?))).collect(),
             is_removal: value.is_none(),
             replaces: number_in(row.as_ref().and_then(|row| row.definition.as_ref())),
-            is_informed: !self.catalog.outdated.contains(&broker) || row.as_ref() == converged,
+            is_informed: !self.catalog.outdated.contains(&broker) || is_original && row.as_ref() == converged,
             sent_at: self.time,
             acked_at: None,
         };

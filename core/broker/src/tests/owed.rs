@@ -145,6 +145,30 @@ fn explicit_settings_delete_owed_messages_with_a_report() {
 }
 
 #[test]
+fn shorter_reserved_time_deletes_nothing_for_a_day() {
+    // This test covers guarantee CAT-8.
+    for is_confirmed in [false, true] {
+        let mut world = World::plain();
+        world.broker.config.follows_catalog = true;
+        world.send_large("T", 50);
+        world.commit_for("G", queue("T"), 0);
+        world.request(Request::Admin(Admin::UpdateConfig { properties: Body(b"fileReservedTime=1") }));
+        let until = world.broker.settings.table.grace.as_ref().expect("a grace").until;
+        assert_eq!(until - world.now.wall.0, 24 * 3_600_000);
+        world.run_retention(20, 80);
+        assert_eq!(world.min_max("T"), (0, 50));
+        if is_confirmed {
+            world.request(Request::DeleteExpired);
+        } else {
+            world.skip_wall(24 * 3_600_000);
+            world.advance(60_000);
+        }
+        world.run_retention(20, 80);
+        assert!(world.min_max("T").0 > 0, "confirmed: {is_confirmed}");
+    }
+}
+
+#[test]
 fn resolved_dead_letters_expire() {
     // With a retention on any topic, the resend log has a share of its own.
     let mut world = World::with_topic(BrokerConfig::default(), &[("reserve.time", "720")]);

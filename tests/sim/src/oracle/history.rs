@@ -38,7 +38,6 @@ impl Oracle {
     pub fn on_retention_request(&mut self, broker: usize, topic: &str, retention: Retention) -> i32 {
         let history = &mut self.broker(broker).history;
         history.request_count += 1;
-        history.limited.extend(retention.bytes.map(|_| topic.into()));
         history.topics.retain(|name, (old, _)| name != topic || *old == retention);
         history.requests.retain(|_, (name, old)| name != topic || *old == retention);
         history.requests.insert(FIRST_RETENTION_REQUEST + history.request_count, (topic.into(), retention));
@@ -87,6 +86,10 @@ impl Oracle {
             return Ok(());
         }
         Err(("DUR-13", format!("broker {broker} {loss}, although no setting asks for that")))
+    }
+
+    pub fn on_size_limit(&mut self, broker: usize, topic: &str) {
+        self.broker(broker).history.limited.insert(topic.into());
     }
 
     pub fn on_explicit_expiry(&mut self, broker: usize) {

@@ -71,7 +71,7 @@ impl World {
                 }
             }
             (StepKind::Retention, Some(_)) => {
-                self.oracle.on_explicit_expiry(broker);
+                self.sharing_brokers(broker).for_each(|broker| self.oracle.on_explicit_expiry(broker));
                 let text = format!("fileReservedTime={b}");
                 self.operate(master, 0, Request::Admin(Admin::UpdateConfig { properties: Body(text.as_bytes()) }));
                 self.operate(master, 0, Request::DeleteExpired);
@@ -87,12 +87,18 @@ impl World {
                     ("reserve.time", "72000"),
                     ("reserve.time", "-1"),
                 ];
+                // With a catalog, a topic has one retention, so all of these steps request the same one.
+                let first = self.plan.steps.iter().find(|step| step.kind == kind && cluster.catalog == 1);
+                let b = first.map_or(b, |step| step.b);
                 let topics = (0..cluster.topics)
                     .map(|topic| (topic_name(topic), retentions[(topic + b) as usize % retentions.len()]));
                 for (topic, (name, value)) in topics.chain(CONSUMED.map(|parent| (parent.into(), retentions[0]))) {
                     let Some(Machine::Broker(broker, _)) = &self.nodes[master].machine else { return };
                     let Some(config) = broker.topic_config(&topic) else { continue };
                     let config = TopicConfig { attributes: vec![(name.into(), value.into())], ..config.clone() };
+                    for broker in self.sharing_brokers(a as usize).filter(|_| name == "reserve.bytes") {
+                        self.oracle.on_size_limit(broker, &topic);
+                    }
                     let id = self.oracle.on_retention_request(
                         a as usize,
                         &topic,
@@ -149,6 +155,12 @@ impl World {
             machine.connected(now, OPERATOR, ConnAddrs::new(own, own));
             machine.request(now, Call::new(OPERATOR, id), request);
         });
+    }
+
+    /// Returns the brokers whose retention a request to `broker` changes (CAT-8).
+    fn sharing_brokers(&self, broker: usize) -> std::ops::Range<usize> {
+        let is_shared = self.plan.cluster.catalog == 1 && self.brokers().contains(&broker);
+        if is_shared { self.brokers() } else { broker..broker + 1 }
     }
 
     /// Tells the oracle which retentions a restored backup or a promoted slave never had.
