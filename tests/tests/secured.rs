@@ -144,10 +144,15 @@ fn certificate_renews_without_a_restart() {
 }
 
 #[test]
-fn renewal_keeps_the_ca_and_the_names_of_the_deployment_script() {
+fn renewal_keeps_the_ca_and_the_names_that_openssl_wrote() {
     let dir = TempDir::new();
-    fs::copy("../deploy/create-secrets.sh", dir.join("create-secrets.sh")).expect("copy the script");
-    let script = r#"sh create-secrets.sh shop mq.example.org && cp -r secrets old && "$0" config renew secrets &&
+    // The container recipes of release 0.2.0 created their certificates in this way.
+    let script = r#"create() { openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes "$@"; }
+        mkdir -p secrets/server && cd secrets &&
+        create -days 3650 -subj '/CN=Skylark CA' -keyout ca.key -out ca.pem &&
+        create -days 825 -subj /CN=skylark -keyout server/server.key -out server/server.pem -CA ca.pem -CAkey ca.key \
+            -addext basicConstraints=critical,CA:FALSE -addext 'subjectAltName=DNS:*.broker.shop.svc,DNS:mq.example.org' &&
+        cp ca.pem server && cd .. && cp -r secrets old && "$0" config renew secrets &&
         openssl verify -CAfile old/ca.pem -verify_hostname mq.example.org secrets/server/server.pem >&2; diff -rq old secrets"#;
     let output = Command::new("sh").args(["-c", script]).arg(binary()).current_dir(dir.path()).output();
     let Outcome { stdout, stderr, .. } = output.expect("run the shell").into();
