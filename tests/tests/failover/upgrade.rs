@@ -17,7 +17,7 @@ use crate::catalog::Operator;
 use crate::cli_status::{topics_and_groups, wait_for_status};
 
 /// The commit of the oldest release from which a cluster upgrades one node at a time.
-const BASELINE: &str = "9bc36412";
+pub const BASELINE: &str = "9bc36412";
 const DELETE_TOPIC: i32 = 215;
 /// The name of the broker outside the Raft group.
 const SECOND: &str = "second";
@@ -25,10 +25,12 @@ const SECOND: &str = "second";
 #[test]
 #[ignore = "builds an earlier release; run `cargo xtask soak upgrade`"]
 fn rolling_upgrade_and_rollback_lose_nothing() {
-    if let Some(program) = std::env::var_os("SKYLARK_OLD_BIN") {
-        return upgrade(program.as_ref(), &binary());
-    }
-    upgrade(&build_release(BASELINE), &binary());
+    upgrade(&old_program(), &binary());
+}
+
+/// Returns the binary of the baseline release.
+pub fn old_program() -> PathBuf {
+    std::env::var_os("SKYLARK_OLD_BIN").map_or_else(|| build_release(BASELINE), PathBuf::from)
 }
 
 fn upgrade(old: &Path, new: &Path) {

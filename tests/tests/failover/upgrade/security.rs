@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use skylark::client::{Connector, Credentials, TlsClient, config};
 use skylark_tests::{Cluster, Server, TempDir, binary, reserve_address, wait_for};
 
 use super::super::{Load, TIMEOUT, TOPIC};
-use super::{BASELINE, build_release};
+use super::old_program;
 use crate::catalog::Operator;
 use crate::cli_status::Outcome;
 use crate::secured::Secured;
@@ -20,10 +20,6 @@ initAuthenticationUser={"username":"admin","password":"admin-secret"}
 innerClientAuthenticationCredentials={"accessKey":"inner","secretKey":"inner-secret"}
 "#;
 const ADMIN: &str = "--access-key admin --secret-key admin-secret";
-
-fn old_program() -> PathBuf {
-    std::env::var_os("SKYLARK_OLD_BIN").map_or_else(|| build_release(BASELINE), PathBuf::from)
-}
 
 /// Returns the output of the new release's `config check`.
 fn check(file: &Path, store: &Path) -> String {
