@@ -1,4 +1,5 @@
-# Two NameServers and a Raft group of three brokers, with authentication and TLS. See docs/operate/deploy.md.
+# Three servers, each with a NameServer and a node of a Raft group. `skylark config init` writes their settings to
+# secrets/. See docs/operate/deploy.md.
 name: skylark
 
 x-server: &server
@@ -11,75 +12,34 @@ x-server: &server
   security_opt: ["no-new-privileges:true"]
   # A graceful shutdown takes at most 30 s.
   stop_grace_period: 40s
-  # The image's health check requests /readyz on the port in the PORT variable.
+  # The image's health check requests the broker's /readyz.
   healthcheck:
     interval: 5s
     start_period: 10m
-
-x-broker: &broker
-  <<: *server
-  # Any order works, but this one lets the brokers register without retrying.
-  depends_on: [namesrv-0, namesrv-1]
   # The credentials for `docker compose exec broker-0 skylark ...`.
   env_file: [secrets/admin.env]
-  command: [broker, --config=/etc/skylark/security.conf, --dir=/data, "--listen=0.0.0.0:10911"]
+  command: [up, --config=/etc/skylark/broker.conf, --dir=/data]
 
-x-broker-settings: &broker-settings
-  NAMESRV_ADDR: namesrv-0:9876;namesrv-1:9876
-  SKYLARK_BROKER_NAME: broker-a
-  SKYLARK_CREATE_CATALOG: "true"
-  SKYLARK_ENABLE_DLEGER_COMMIT_LOG: "true"
-  SKYLARK_D_LEGER_GROUP: broker-a
-  SKYLARK_D_LEGER_PEERS: n0-broker-0:40911;n1-broker-1:40911;n2-broker-2:40911
+x-settings: &settings
   # The address that clients outside this network use.
   SKYLARK_FRONT_DOOR: 127.0.0.1:8443
-  SKYLARK_TLS_ENABLE: "true"
+  # This overrides admin.env, which has the file's path on the Docker host.
   SKYLARK_TLS_CLIENT_TRUST_CERT_PATH: /etc/skylark/ca.pem
 
 services:
-  # --origin makes a NameServer accept HTTP requests for its host name, such as Prometheus's.
-  # --relay-tls lets it pass the calls of gRPC clients to the brokers.
-  namesrv-0:
-    <<: *server
-    command:
-      - namesrv
-      - --config=/etc/skylark/security.conf
-      - --dir=/data
-      - --listen=0.0.0.0:9876
-      - --origin=https://namesrv-0:9876
-      - --relay-tls
-      - --relay-tls-ca=/etc/skylark/ca.pem
-    environment:
-      PORT: "9876"
-    volumes: ["namesrv-0:/data", "./secrets/server:/etc/skylark:ro"]
-
-  namesrv-1:
-    <<: *server
-    command:
-      - namesrv
-      - --config=/etc/skylark/security.conf
-      - --dir=/data
-      - --listen=0.0.0.0:9876
-      - --origin=https://namesrv-1:9876
-      - --relay-tls
-      - --relay-tls-ca=/etc/skylark/ca.pem
-    environment:
-      PORT: "9876"
-    volumes: ["namesrv-1:/data", "./secrets/server:/etc/skylark:ro"]
-
   broker-0:
-    <<: *broker
-    environment: {<<: *broker-settings, SKYLARK_BROKER_IP1: broker-0, SKYLARK_D_LEGER_SELF_ID: n0}
+    <<: *server
+    environment: {<<: *settings, SKYLARK_BROKER_IP1: broker-0}
     volumes: ["broker-0:/data", "./secrets/server:/etc/skylark:ro"]
 
   broker-1:
-    <<: *broker
-    environment: {<<: *broker-settings, SKYLARK_BROKER_IP1: broker-1, SKYLARK_D_LEGER_SELF_ID: n1}
+    <<: *server
+    environment: {<<: *settings, SKYLARK_BROKER_IP1: broker-1}
     volumes: ["broker-1:/data", "./secrets/server:/etc/skylark:ro"]
 
   broker-2:
-    <<: *broker
-    environment: {<<: *broker-settings, SKYLARK_BROKER_IP1: broker-2, SKYLARK_D_LEGER_SELF_ID: n2}
+    <<: *server
+    environment: {<<: *settings, SKYLARK_BROKER_IP1: broker-2}
     volumes: ["broker-2:/data", "./secrets/server:/etc/skylark:ro"]
 
   front-door:
@@ -107,8 +67,6 @@ services:
       - ./secrets/prometheus.password:/etc/skylark/prometheus.password:ro
 
 volumes:
-  namesrv-0:
-  namesrv-1:
   broker-0:
   broker-1:
   broker-2:

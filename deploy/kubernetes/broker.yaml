@@ -1,4 +1,5 @@
-# A Raft group of three brokers. See docs/operate/deploy.md.
+# Three servers, each with a NameServer and a node of a Raft group. `skylark config init` writes their settings, which
+# the Secret `skylark-server` holds. See docs/operate/deploy.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -9,6 +10,7 @@ spec:
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: skylark, app.kubernetes.io/component: broker}
   ports:
+    - {name: namesrv, port: 9876}
     - {name: broker, port: 10911}
 ---
 # The one address for clients outside Kubernetes.
@@ -73,39 +75,19 @@ spec:
         - name: broker
           image: skylark
           args:
-            - broker
-            - --config=/etc/skylark/security.conf
+            - up
+            - --config=/etc/skylark/broker.conf
             - --dir=/data
-            - --listen=0.0.0.0:10911
-            - --advertise=$(POD_NAME).$(DOMAIN)
-            - --d-leger-self-id=n$(POD_INDEX)
+            - --advertise=$(POD_NAME).broker.$(NAMESPACE).svc
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
-            - name: POD_INDEX
-              valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
-            - name: DOMAIN
-              value: broker.$(NAMESPACE).svc
-            - name: NAMESRV_ADDR
-              value: namesrv-0.namesrv.$(NAMESPACE).svc:9876;namesrv-1.namesrv.$(NAMESPACE).svc:9876
-            # Omit this from the manifest of a second group.
-            - name: SKYLARK_CREATE_CATALOG
-              value: "true"
-            - name: SKYLARK_BROKER_NAME
-              value: broker-a
-            - name: SKYLARK_ENABLE_DLEGER_COMMIT_LOG
-              value: "true"
-            - name: SKYLARK_D_LEGER_GROUP
-              value: broker-a
-            - name: SKYLARK_D_LEGER_PEERS
-              value: n0-broker-0.$(DOMAIN):40911;n1-broker-1.$(DOMAIN):40911;n2-broker-2.$(DOMAIN):40911
             # Replace the host with the DNS name of the Service `front-door`.
             - name: SKYLARK_FRONT_DOOR
               value: mq.example.org:8443
-            - name: SKYLARK_TLS_ENABLE
-              value: "true"
+            # This overrides `skylark-admin`, which has the file's path on the computer that created it.
             - name: SKYLARK_TLS_CLIENT_TRUST_CERT_PATH
               value: /etc/skylark/ca.pem
           # The credentials for `kubectl exec broker-0 -- skylark ...`.
@@ -113,10 +95,13 @@ spec:
             - secretRef: {name: skylark-admin}
           ports:
             - {name: broker, containerPort: 10911}
+            - {name: namesrv, containerPort: 9876}
             - {name: front-door, containerPort: 8443}
+            - {name: grpc, containerPort: 8081}
             - {name: vip, containerPort: 10909}
-            - {name: raft, containerPort: 40911}
-          # A broker responds only after it has recovered its log. This allows 30 minutes.
+            - {name: raft, containerPort: 10912}
+          # A broker responds only after it has recovered its log. With an empty volume, it first waits for its peers.
+          # This allows 30 minutes.
           startupProbe:
             httpGet: {scheme: HTTPS, port: broker, path: /livez}
             periodSeconds: 2

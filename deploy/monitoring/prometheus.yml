@@ -7,13 +7,7 @@ global:
 rule_files: [alerts.yml]
 
 scrape_configs:
-  - job_name: skylark-namesrv
-    scheme: https
-    tls_config: {ca_file: /etc/skylark/ca.pem}
-    basic_auth: {username: prometheus, password_file: /etc/skylark/prometheus.password}
-    static_configs:
-      - targets: ["namesrv-0:9876", "namesrv-1:9876"]
-
+  # The NameServer's port has no job, because it would repeat the metrics of the same process.
   - job_name: skylark-broker
     scheme: https
     tls_config: {ca_file: /etc/skylark/ca.pem}

@@ -6,6 +6,8 @@
 mod cluster;
 mod manifests;
 pub mod monitoring;
+mod steps;
+mod upgrade;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +16,7 @@ use skylark::client::{Client, Connector, Credentials, OutgoingMessage, Producer,
 use tokio::runtime::Runtime;
 
 use cluster::{Cluster, curl, poll};
-use manifests::Role;
+use manifests::{COMPOSE, KUBERNETES, Role};
 
 const TOPIC: &str = "orders";
 const SECRET: &str = "not-a-secret";
@@ -25,10 +27,12 @@ fn compose_cluster_survives_a_leader_kill_and_feeds_the_dashboard() {
     if !monitoring::is_prometheus_installed() {
         return;
     }
-    let Some(mut cluster) = Cluster::new(manifests::compose) else { return };
+    let Some(mut cluster) = Cluster::new(COMPOSE) else { return };
     let prometheus = cluster.with_role(Role::Prometheus)[0];
     cluster.start(prometheus);
     let mut application = bootstrap(&mut cluster);
+    cluster.run(&format!("skylark user create prometheus --password {}", cluster.prometheus_password()));
+    cluster.run("skylark user grant prometheus --resource Cluster:* --actions get");
     application.create_dead_letter();
     let prometheus = monitoring::Prometheus(format!("{}:9090", cluster.network.address(prometheus)));
     prometheus.wait_for_all_queries(|| application.send());
@@ -41,7 +45,7 @@ fn compose_cluster_survives_a_leader_kill_and_feeds_the_dashboard() {
     let balancer = cluster.with_role(Role::Balancer)[0];
     cluster.start(balancer);
     cluster.wait_until_live(balancer);
-    let mut application = Application { sent: application.sent, ..Application::connect(&cluster, Role::Balancer) };
+    let mut application = application.reconnect(&cluster, &cluster.address(balancer));
     application.send();
     let leader = cluster.leader();
     cluster.kill(leader);
@@ -56,7 +60,7 @@ fn compose_cluster_survives_a_leader_kill_and_feeds_the_dashboard() {
 
 #[test]
 fn release_tier_kubernetes_cluster_survives_a_lost_node_and_a_rolling_restart() {
-    let Some(mut cluster) = Cluster::new(manifests::kubernetes) else { return };
+    let Some(mut cluster) = Cluster::new(KUBERNETES) else { return };
     let mut application = bootstrap(&mut cluster);
 
     // The leader's node fails, so its peers and clients see no connection close.
@@ -69,74 +73,56 @@ fn release_tier_kubernetes_cluster_survives_a_lost_node_and_a_rolling_restart() 
     cluster.wait_until_ready(leader);
 
     // A StatefulSet replaces its pods from the highest ordinal down. The real one also waits for `initialDelaySeconds`.
-    for role in [Role::Broker, Role::NameServer] {
-        for pod in cluster.with_role(role).into_iter().rev() {
-            cluster.stop(pod);
-            application.send();
-            cluster.start(pod);
-            cluster.wait_until_ready(pod);
-            if role == Role::NameServer {
-                cluster.wait_for_registrations(pod);
-            }
-        }
+    for pod in cluster.with_role(Role::Broker).into_iter().rev() {
+        cluster.stop(pod);
+        application.send();
+        cluster.start(pod);
+        cluster.wait_until_ready(pod);
+        cluster.wait_for_registrations(pod);
     }
     // A new client depends on the users and routes of the restarted servers.
-    let sent = application.sent;
-    let mut application = Application { sent, ..Application::connect(&cluster, Role::NameServer) };
+    let mut application = application.reconnect(&cluster, &cluster.namesrvs(Role::Broker));
     application.send();
     application.assert_all_messages_arrive();
 }
 
-/// Starts the servers in the least convenient order, checks their endpoints, and sets up an application as
-/// docs/operate/deploy.md does.
+/// Starts the servers one at a time, checks their endpoints, and sets up an application.
 fn bootstrap(cluster: &mut Cluster) -> Application {
-    let namesrvs = cluster.with_role(Role::NameServer);
-    let brokers = cluster.with_role(Role::Broker);
-    assert_eq!((namesrvs.len(), brokers.len()), (2, 3));
+    let servers = cluster.with_role(Role::Broker);
+    assert_eq!(servers.len(), 3);
+    assert_eq!(cluster.with_role(Role::NameServer), [0; 0]);
     // The names of the other containers do not resolve yet.
-    for &broker in &brokers[..2] {
-        cluster.start(broker);
-        cluster.wait_until_live(broker);
-        assert!(!cluster.is_ready(broker), "a broker is ready before its Raft group has formed");
-    }
-    for &server in brokers[2..].iter().chain(&namesrvs) {
+    for &server in &servers[..2] {
         cluster.start(server);
+        cluster.wait_for_log(server, "waiting for the other hosts in peers");
+        assert!(!cluster.is_ready(server), "a server is ready before its Raft group has formed");
     }
+    cluster.start(servers[2]);
     let ca = cluster.ca_path();
-    for &server in namesrvs.iter().chain(&brokers) {
+    for &server in &servers {
         cluster.wait_until_ready(server);
-        let url = format!("https://{}/livez", cluster.address(server));
-        let scrape = |host: &str| curl(&["--cacert", &ca, "--header", &format!("Host: {host}"), &url]);
-        assert!(scrape(&cluster.address(server)).is_some(), "{url} rejects its own host name");
-        assert!(scrape(&cluster.network.address(server)).is_some(), "{url} rejects its IP address");
-        assert_eq!(scrape("other.test"), None, "{url} accepts any host name");
-        assert_eq!(curl(&["--cacert", &ca, &url.replace("/livez", "/metrics")]), None, "the metrics need a user");
-        assert_eq!(curl(&["--http1.0", &format!("http://{}/readyz", cluster.address(server))]), None);
-    }
-    for &broker in &brokers {
-        let address = cluster.address(broker);
+        for address in [cluster.namesrv_address(server), cluster.address(server)] {
+            let url = format!("https://{address}/livez");
+            let scrape = |host: &str| curl(&["--cacert", &ca, "--header", &format!("Host: {host}"), &url]);
+            assert!(scrape(&address).is_some(), "{url} rejects its own host name");
+            assert!(scrape(&cluster.network.address(server)).is_some(), "{url} rejects its IP address");
+            assert_eq!(scrape("other.test"), None, "{url} accepts any host name");
+            assert_eq!(curl(&["--cacert", &ca, &url.replace("/livez", "/metrics")]), None, "the metrics need a user");
+            assert_eq!(curl(&["--http1.0", &format!("http://{address}/readyz")]), None);
+        }
+        let address = cluster.address(server);
         let (host, port) = address.rsplit_once(':').expect("HOST:PORT");
         let vip = format!("https://{host}:{}/livez", port.parse::<u16>().expect("a port") - 2);
         assert!(curl(&["--cacert", &ca, &vip]).is_some(), "{address} has no VIP port");
     }
-    for &namesrv in &namesrvs {
-        cluster.wait_for_registrations(namesrv);
+    for &server in &servers {
+        cluster.wait_for_registrations(server);
     }
-    for line in [
-        format!("skylark topic create {TOPIC} --retention 30d"),
-        format!("skylark user create app --password {SECRET}"),
-        format!("skylark user grant app --topic {TOPIC} --group billing* --actions pub,sub"),
-        format!("skylark user create prometheus --password {}", cluster.prometheus_password()),
-        "skylark user grant prometheus --resource Cluster:* --actions get".into(),
-    ] {
-        cluster.exec(brokers[0], &line).unwrap_or_else(|error| panic!("{line}: {error}"));
-    }
+    cluster.wait_until_healthy();
     let anonymous = "env -u ROCKETMQ_ACCESS_KEY -u ROCKETMQ_SECRET_KEY skylark topic list";
-    let error = cluster.exec(brokers[0], anonymous).expect_err("authentication is required");
+    let error = cluster.exec(servers[0], anonymous).expect_err("authentication is required");
     assert!(error.contains("ROCKETMQ_ACCESS_KEY"), "{error}");
-    let mut application = Application::connect(cluster, Role::NameServer);
-    application.send();
-    application
+    Application::create(cluster, &cluster.namesrvs(Role::Broker))
 }
 
 /// A client with an ordinary user's permissions, which verifies the servers' certificates.
@@ -149,9 +135,23 @@ struct Application {
 }
 
 impl Application {
-    fn connect(cluster: &Cluster, role: Role) -> Self {
-        let namesrvs: Vec<_> = cluster.with_role(role).into_iter().map(|at| cluster.address(at)).collect();
-        let mut settings = config(&namesrvs.join(";"));
+    /// Creates the topic and the user as docs/operate/deploy.md does, and sends the first message.
+    fn create(cluster: &Cluster, namesrvs: &str) -> Self {
+        cluster.run(&format!("skylark topic create {TOPIC} --retention 30d"));
+        cluster.run(&format!("skylark user create app --password {SECRET}"));
+        cluster.run(&format!("skylark user grant app --topic {TOPIC} --group billing* --actions pub,sub"));
+        let mut application = Self::connect(cluster, namesrvs);
+        application.send();
+        application
+    }
+
+    /// Replaces the client with a new one, which continues the numbering of the messages.
+    fn reconnect(self, cluster: &Cluster, namesrvs: &str) -> Self {
+        Self { sent: self.sent, ..Self::connect(cluster, namesrvs) }
+    }
+
+    fn connect(cluster: &Cluster, namesrvs: &str) -> Self {
+        let mut settings = config(namesrvs);
         settings.credentials = Some(Credentials::new("app", SECRET));
         let tls = TlsClient { enable: true, verify: true, trust: cluster.ca_path(), ..TlsClient::default() };
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();

@@ -46,6 +46,11 @@ const IGNORED_SOAKS: &[(&str, &str, &str)] = &[
         "grpc_clients::apache::",
     ),
     ("upgrade", "a cluster under load: a rolling upgrade from 0.2.0, with rollbacks", "failover::upgrade::"),
+    (
+        "volumes",
+        "the Compose file and the Kubernetes manifests on the volumes of 0.2.0 (requires root)",
+        "deploy::upgrade::",
+    ),
 ];
 
 /// Name, description and arguments of each simulator soak test.

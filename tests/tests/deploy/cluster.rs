@@ -1,6 +1,7 @@
 //! Starts, probes and stops the containers of a deployment. Container N runs on host N of a [`Network`].
 
 use std::fs::{self, File};
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -8,8 +9,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use skylark_tests::{Network, TempDir, binary, wait_for};
 
-use super::TIMEOUT;
-use super::manifests::{Container, Probe, Role, USER_ID, read};
+use super::manifests::{Container, Probe, Recipe, Role, USER_ID, read};
+use super::{TIMEOUT, steps};
 
 /// Builds a read-only root directory at `$1` from the host's programs and the binary `$2`, and runs a command in it as
 /// user `$3`. Triples of source, target and `ro` or `rw` follow, then `--` and the arguments of `env`. The mounts exist
@@ -38,24 +39,60 @@ exec chroot --userspec="$user:$user" "$root" env -i PATH=/opt/bin:/usr/bin "$@"
 "#;
 
 const MAX_CONTAINERS: usize = 7;
+const NAMESRV_PORT: u16 = 9876;
 /// Interval between probes, each of which starts a process.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub struct Cluster {
     pub network: Network,
+    recipe: Recipe,
+    /// The `skylark` binary of the image.
+    program: PathBuf,
     containers: Vec<Container>,
     processes: Vec<Option<Child>>,
     dir: TempDir,
 }
 
 impl Cluster {
-    /// Prepares the containers that `describe` returns. Returns `None` if the test is skipped.
-    pub fn new(describe: fn(&TempDir) -> Vec<Container>) -> Option<Self> {
+    /// Follows the manual to prepare the containers of `recipe`. Returns `None` if the test is skipped.
+    pub fn new(recipe: Recipe) -> Option<Self> {
+        Self::prepare(recipe, binary(), steps::copy_working_tree)
+    }
+
+    /// Like [`Self::new`], but with the files and the manual of the commit `release`, and its binary `program`.
+    pub fn of_release(recipe: Recipe, release: &str, program: PathBuf) -> Option<Self> {
+        Self::prepare(recipe, program, |dir| steps::copy_release(dir, release))
+    }
+
+    fn prepare(recipe: Recipe, program: PathBuf, copy_files: impl FnOnce(&Path)) -> Option<Self> {
         let network = Network::new(MAX_CONTAINERS)?;
         let dir = TempDir::new();
-        let containers = describe(&dir);
+        copy_files(dir.path());
+        steps::set_up(dir.path(), recipe.engine, &program);
+        let containers = (recipe.describe)(&dir);
         fs::create_dir(dir.join("root")).expect("create the mount point");
-        Some(Self { network, processes: containers.iter().map(|_| None).collect(), containers, dir })
+        let processes = (0..MAX_CONTAINERS).map(|_| None).collect();
+        Some(Self { network, recipe, program, containers, processes, dir })
+    }
+
+    /// Stops all containers, and follows the changelog to prepare those of the working tree. The volumes stay.
+    pub fn upgrade(&mut self) {
+        for at in 0..self.containers.len() {
+            if self.processes[at].is_some() {
+                self.stop(at);
+            }
+        }
+        self.program = binary();
+        steps::copy_working_tree(self.dir.path());
+        steps::upgrade(self.dir.path(), self.recipe.engine, &self.program);
+        self.containers = (self.recipe.describe)(&self.dir);
+    }
+
+    /// Replaces the data volume of a stopped container with an empty one.
+    pub fn replace_volume(&mut self, at: usize) {
+        let volume = self.containers[at].mounts.iter().find(|mount| mount.target == "/data").expect("a data volume");
+        fs::remove_dir_all(&volume.source).expect("delete the volume");
+        self.containers = (self.recipe.describe)(&self.dir);
     }
 
     pub fn with_role(&self, role: Role) -> Vec<usize> {
@@ -65,6 +102,16 @@ impl Cluster {
     /// Returns the host name and port that clients use.
     pub fn address(&self, at: usize) -> String {
         format!("{}:{}", self.containers[at].names[0], self.containers[at].port)
+    }
+
+    /// Returns the address of the NameServer in a container.
+    pub fn namesrv_address(&self, at: usize) -> String {
+        format!("{}:{NAMESRV_PORT}", self.containers[at].names[0])
+    }
+
+    /// Returns the NameServer addresses of the containers with `role`, as a client's setting.
+    pub fn namesrvs(&self, role: Role) -> String {
+        self.with_role(role).into_iter().map(|at| self.namesrv_address(at)).collect::<Vec<_>>().join(";")
     }
 
     pub fn ca_path(&self) -> String {
@@ -102,12 +149,35 @@ impl Cluster {
         self.network.set_aliases(at, &[]);
     }
 
-    /// Runs a command line in a container. Returns its standard output, or its standard error if it fails.
+    /// Runs a command line in a container. Returns its standard output, or all its output if it fails.
     pub fn exec(&self, at: usize, line: &str) -> Result<String, String> {
         let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
         let output = self.command(at, &words).output().expect("run a command in the container");
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+        if output.status.success() {
+            Ok(text(&output.stdout))
+        } else {
+            Err(text(&output.stdout) + &text(&output.stderr))
+        }
+    }
+
+    /// Runs a command line in the first broker's container, and returns its standard output. The command must succeed.
+    pub fn run(&self, line: &str) -> String {
+        self.exec(self.with_role(Role::Broker)[0], line).unwrap_or_else(|error| panic!("{line}: {error}"))
+    }
+
+    /// Waits until `skylark status` succeeds in the first broker's container.
+    pub fn wait_until_healthy(&self) {
+        poll("a healthy status", || {
+            let result = self.exec(self.with_role(Role::Broker)[0], "skylark status");
+            result.inspect_err(|error| eprintln!("{error}")).ok()
+        });
+    }
+
+    pub fn wait_for_log(&self, at: usize, text: &str) {
+        poll(&format!("{} to log {text:?}", self.address(at)), || {
+            read(&self.log_path(at)).contains(text).then_some(())
+        });
     }
 
     pub fn wait_until_live(&mut self, at: usize) {
@@ -127,12 +197,12 @@ impl Cluster {
         self.passes(at, &self.containers[at].readiness)
     }
 
-    /// Waits until a NameServer lists every broker under its host name, with the leader as the master.
+    /// Waits until a container's NameServer lists every broker under its host name, with the leader as the master.
     pub fn wait_for_registrations(&self, namesrv: usize) {
         let brokers = self.with_role(Role::Broker);
-        poll(&format!("the brokers to register with {}", self.address(namesrv)), || {
-            let list =
-                self.exec(brokers[0], &format!("skylark admin clusterList -n {}", self.address(namesrv))).ok()?;
+        let namesrv = self.namesrv_address(namesrv);
+        poll(&format!("the brokers to register with {namesrv}"), || {
+            let list = self.exec(brokers[0], &format!("skylark admin clusterList -n {namesrv}")).ok()?;
             let list = list.split_whitespace().collect::<Vec<_>>().join(" ");
             let has_master = list.contains(&format!(" 0 {}", self.address(self.leader())));
             (has_master && brokers.iter().all(|&broker| list.contains(&self.address(broker)))).then_some(())
@@ -140,9 +210,8 @@ impl Cluster {
     }
 
     pub fn leader(&self) -> usize {
-        let variables = std::fs::read_to_string(self.dir.join("deploy/secrets/admin.env")).expect("read admin.env");
-        let password = variables.lines().find_map(|line| line.strip_prefix("ROCKETMQ_SECRET_KEY="));
-        let user = format!("admin:{}", password.expect("a password"));
+        let environment = &self.containers[self.with_role(Role::Broker)[0]].environment;
+        let user = format!("admin:{}", environment["ROCKETMQ_SECRET_KEY"]);
         let is_leader = |&at: &usize| {
             let url = format!("https://{}/metrics", self.address(at));
             let metrics = curl(&["--cacert", &self.ca_path(), "--user", &user, &url]);
@@ -169,7 +238,7 @@ impl Cluster {
     fn command(&self, at: usize, words: &[String]) -> Command {
         let container = &self.containers[at];
         let mut command = self.network.command(at, "unshare".as_ref());
-        command.args(["--mount", "sh", "-c", RUN_IN_CONTAINER, "sh"]).arg(self.dir.join("root")).arg(binary());
+        command.args(["--mount", "sh", "-c", RUN_IN_CONTAINER, "sh"]).arg(self.dir.join("root")).arg(&self.program);
         command.arg(USER_ID.to_string()).stdin(Stdio::null());
         for mount in &container.mounts {
             command.arg(&mount.source).arg(&mount.target).arg(if mount.is_read_only { "ro" } else { "rw" });
@@ -178,7 +247,7 @@ impl Cluster {
         command
     }
 
-    fn log_path(&self, at: usize) -> std::path::PathBuf {
+    fn log_path(&self, at: usize) -> PathBuf {
         self.dir.join(&format!("{}.log", self.containers[at].names[0]))
     }
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use serde_json::{Map, Value};
 use skylark_tests::TempDir;
@@ -15,7 +14,9 @@ pub const USER_ID: u32 = 10001;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
+    /// Only the recipes of release 0.2.0 have separate NameServers.
     NameServer,
+    /// A broker, which `skylark up` runs together with a NameServer.
     Broker,
     Prometheus,
     Balancer,
@@ -49,8 +50,20 @@ pub enum Probe {
     HttpGet { scheme: String, port: u16, path: String },
 }
 
-pub fn compose(dir: &TempDir) -> Vec<Container> {
-    let deploy = copy_with_secrets(dir);
+/// The files for one container engine.
+#[derive(Clone, Copy)]
+pub struct Recipe {
+    /// The engine's name in the manual and the changelog.
+    pub engine: &'static str,
+    /// Returns the containers of the files in a directory, and creates any missing volumes there.
+    pub describe: fn(&TempDir) -> Vec<Container>,
+}
+
+pub const COMPOSE: Recipe = Recipe { engine: "Compose", describe: compose };
+pub const KUBERNETES: Recipe = Recipe { engine: "Kubernetes", describe: kubernetes };
+
+fn compose(dir: &TempDir) -> Vec<Container> {
+    let deploy = dir.join("deploy");
     let file = read_yaml(&deploy.join("compose.yaml")).remove(0);
     let container = |(name, service): (&String, &Value)| {
         let mut command = strings(&service["command"]);
@@ -65,7 +78,11 @@ pub fn compose(dir: &TempDir) -> Vec<Container> {
             role_of(&command)
         };
         let files = strings(&service["env_file"]);
-        let mut environment: BTreeMap<_, _> = files.iter().flat_map(|file| read_env(&deploy.join(file))).collect();
+        let variables = files.iter().flat_map(|file| read_env(&deploy.join(file)));
+        // Unlike kubectl, Compose accepts `export` and quotes.
+        let mut environment: BTreeMap<String, String> = variables
+            .map(|(name, value)| (name.trim_start_matches("export ").into(), value.trim_matches('\'').into()))
+            .collect();
         let variables = service["environment"].as_object().into_iter().flatten();
         environment.extend(variables.map(|(name, value)| (name.clone(), text(value).to_owned())));
         let mounts = strings(&service["volumes"]).into_iter().map(|volume| {
@@ -100,8 +117,8 @@ pub fn compose(dir: &TempDir) -> Vec<Container> {
     file["services"].as_object().expect("services").iter().map(container).collect()
 }
 
-pub fn kubernetes(dir: &TempDir) -> Vec<Container> {
-    let deploy = copy_with_secrets(dir);
+fn kubernetes(dir: &TempDir) -> Vec<Container> {
+    let deploy = dir.join("deploy");
     let kustomization = read_yaml(&deploy.join("kubernetes/kustomization.yaml")).remove(0);
     let files = strings(&kustomization["resources"]);
     let objects: Vec<_> = files.iter().flat_map(|file| read_yaml(&deploy.join("kubernetes").join(file))).collect();
@@ -141,8 +158,7 @@ fn pod(dir: &TempDir, set: &Value, namespace: &str, ordinal: u64) -> Container {
     for field in ["runAsUser", "runAsGroup", "fsGroup"] {
         assert_eq!(spec["securityContext"][field], USER_ID);
     }
-    let sources =
-        items(&container["envFrom"]).map(|source| secret_source(dir, "env-file", &source["secretRef"]["name"]));
+    let sources = items(&container["envFrom"]).map(|source| secret(dir, &source["secretRef"]["name"]));
     let mut environment: BTreeMap<_, _> = sources.flat_map(|file| read_env(&file)).collect();
     for variable in items(&container["env"]) {
         let value = match variable["valueFrom"]["fieldRef"]["fieldPath"].as_str() {
@@ -158,14 +174,14 @@ fn pod(dir: &TempDir, set: &Value, namespace: &str, ordinal: u64) -> Container {
     command.extend(items(&container["args"]).map(|argument| expand(text(argument), &environment)));
     let mounts = items(&container["volumeMounts"]).map(|mount| {
         let source = if let Some(volume) = items(&spec["volumes"]).find(|volume| volume["name"] == mount["name"]) {
-            secret_source(dir, "file", &volume["secret"]["secretName"])
+            secret(dir, &volume["secret"]["secretName"])
         } else {
             assert!(
                 items(&set["spec"]["volumeClaimTemplates"]).any(|claim| claim["metadata"]["name"] == mount["name"])
             );
             // A new ext4 volume belongs to root and is not empty. `fsGroup` makes it writable.
             let volume = create_volume(dir, &format!("{}-{name}", text(&mount["name"])), 0);
-            fs::create_dir(volume.join("lost+found")).expect("create lost+found");
+            fs::create_dir_all(volume.join("lost+found")).expect("create lost+found");
             fs::set_permissions(volume.join("lost+found"), Permissions::from_mode(0o700)).expect("set the mode");
             volume
         };
@@ -191,12 +207,11 @@ fn pod(dir: &TempDir, set: &Value, namespace: &str, ordinal: u64) -> Container {
     }
 }
 
-/// Returns the path from which the `kubectl create secret` command in docs/operate/deploy.md creates a secret.
-fn secret_source(dir: &TempDir, kind: &str, name: &Value) -> PathBuf {
-    let start = format!("create secret generic {} --from-{kind}=", text(name));
-    let guide = read(&repository().join("docs/operate/deploy.md"));
-    let path = guide.lines().find_map(|line| Some(line.split_once(&start)?.1));
-    dir.join(path.unwrap_or_else(|| panic!("docs/operate/deploy.md has no `{start}`")))
+/// Returns the path at which [`super::steps`] has stored a Secret.
+fn secret(dir: &TempDir, name: &Value) -> PathBuf {
+    let path = dir.join(&format!("secret-{}", text(name)));
+    assert!(path.exists(), "the manual does not create the Secret {name}");
+    path
 }
 
 /// Replaces each `$(NAME)` with the value of a variable that is already defined.
@@ -211,18 +226,12 @@ fn role_of(command: &[String]) -> Role {
     if command[1] == "namesrv" { Role::NameServer } else { Role::Broker }
 }
 
-/// Copies `deploy/` into `dir`, creates the secrets in the copy, and returns its path.
-fn copy_with_secrets(dir: &TempDir) -> PathBuf {
-    let script = r#"umask 022 && tar -C "$0" --exclude 'deploy/secrets*' -c deploy | tar -x --no-same-permissions &&
-        deploy/create-secrets.sh"#;
-    let output = Command::new("sh").args(["-c", script]).arg(repository()).current_dir(dir.path()).output();
-    let output = output.expect("run sh");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    dir.join("deploy")
-}
-
+/// Creates a volume, unless it exists.
 fn create_volume(dir: &TempDir, name: &str, owner: u32) -> PathBuf {
     let path = dir.join(&format!("volume-{name}"));
+    if path.exists() {
+        return path;
+    }
     fs::create_dir(&path).unwrap_or_else(|error| panic!("cannot create the volume {name}: {error}"));
     chown(&path, Some(owner), Some(USER_ID)).expect("change the volume's owner");
     fs::set_permissions(&path, Permissions::from_mode(0o2775)).expect("set the mode");
