@@ -1,4 +1,4 @@
-//! `skylark config renew`: issues a new certificate in a directory of `skylark config init` or `create-secrets.sh`.
+//! `skylark config renew`: issues a new certificate in a directory of `skylark config init`.
 //!
 //! Invariants:
 //! - The keys, the passwords, the CA's identity and the certificate's names stay, so no client is locked out.
@@ -25,7 +25,7 @@ use crate::tls::certificate::verify;
 
 #[derive(Debug, Args)]
 pub(super) struct Renew {
-    /// Directory that `skylark config init` or `create-secrets.sh` wrote, with its ca.key.
+    /// Directory that `skylark config init` wrote, with its ca.key.
     #[arg(value_parser = paths::parser())]
     pub(super) dir: PathBuf,
     /// Host names or IP addresses to add to the certificate, separated by `,`; can be repeated.
@@ -37,7 +37,7 @@ impl Renew {
     pub(super) fn run(self) -> Result<(), CommandError> {
         if !self.dir.join(CA_KEY).exists() {
             return Err(CommandError::Usage(format!(
-                "{} does not exist; pass the directory that `skylark config init` or create-secrets.sh wrote",
+                "{} does not exist; pass the directory that `skylark config init` wrote",
                 self.path(CA_KEY)
             )));
         }
