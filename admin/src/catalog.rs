@@ -99,7 +99,7 @@ impl Invocation {
             match self.catalog_status(address, cluster, None).await {
                 Ok(status) => statuses.push(status),
                 Err(CommandError::Refused(Code::REQUEST_CODE_NOT_SUPPORTED, ..)) => {}
-                Err(error) => failure = Some(error.reworded(format!("cannot look up the cluster's catalog: {error}"))),
+                Err(error) => failure = Some(error),
             }
         }
         let Some(status) = prevailing(&statuses.iter().collect::<Vec<_>>()).cloned() else {

@@ -58,6 +58,11 @@ pub fn signs_in(address: &str, user: &str, password: &str) -> bool {
     outcome.code == 0 || outcome.stderr.contains("has no permission")
 }
 
+/// Returns a broker's `namesrvAddr` with a further NameServer that never starts, so that the broker creates no catalog.
+pub fn without_catalog(namesrvs: &str) -> String {
+    format!("namesrvAddr={namesrvs};{}\n", reserve_address("127.0.0.1"))
+}
+
 /// Starts two masters with users, and a catalog that `broker-0` owns.
 pub fn two_brokers() -> (Cluster, Operator) {
     let cluster = Cluster::builder().masters(2).shared_settings(USERS).start();

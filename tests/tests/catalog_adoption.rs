@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::Value;
 use skylark_tests::{Cluster, Server, binary, wait_for};
 
-use crate::catalog::{INNER, Operator, signs_in};
+use crate::catalog::{INNER, Operator, signs_in, without_catalog};
 use crate::cli_status::wait_for_status;
 use crate::front_door::USERS;
 
@@ -101,9 +101,7 @@ fn topic_has_one_retention_whichever_way_a_broker_got_it() {
 fn broker_that_missed_the_adoption_joins_without_widening_rights() {
     let mut cluster = Cluster::builder().shared_settings(USERS).start();
     let operator = Operator(cluster.namesrv.namesrv.clone(), INNER);
-    // A broker that cannot reach one of its NameServers creates no catalog.
-    let absent = skylark_tests::reserve_address("127.0.0.1");
-    let late = cluster.start_broker("late", &format!("namesrvAddr={};{absent}", operator.0));
+    let late = cluster.start_broker("late", &without_catalog(&operator.0));
     wait_for_status(&operator.0, &format!("--expect late {INNER}"), 0, &[]);
     operator.run("topic create audit --queues 1 --retention 30d");
     operator.run(&format!("admin createUser -u old -p old-secret -b {}", late.broker));
@@ -153,7 +151,7 @@ fn retired_store_takes_no_route_and_an_empty_one_takes_its_name() {
     cluster.start(1);
     await_log(cluster.node(1), "broker-1 was retired");
     operator.settled(2);
-    assert_eq!(operator.run("consume rooms --lite ann --from earliest --count 1").stdout.trim(), "new");
+    assert_eq!(operator.run("consume rooms --lite ann --from earliest --count 1 --json").json()["body"], "new");
 
     let _replacement = cluster.start_broker("replacement", "brokerName=broker-1");
     operator.settled(3);

@@ -16,8 +16,14 @@ pub const MASTER: &str = "brokerName=a\nhaSlaves=127.0.0.1\n";
 pub const SLAVE: &str = "brokerName=a\nbrokerRole=SLAVE\nbrokerId=1\n";
 
 /// Starts a broker and waits until it is registered with each of `namesrvs`.
+/// Starts a broker of a cluster without a catalog, whose commands go to each server.
 pub fn start_broker(tmp: &TempDir, name: &str, namesrvs: &str, settings: &str) -> Server {
-    let broker = Server::start_role(tmp, "broker", name, &format!("{AUTH}namesrvAddr={namesrvs}\n{settings}"));
+    let broker = Server::start_role(
+        tmp,
+        "broker",
+        name,
+        &format!("{AUTH}{}{settings}", crate::catalog::without_catalog(namesrvs)),
+    );
     for namesrv in namesrvs.split(';') {
         wait_for("the broker to register", Duration::from_mins(1), || {
             admin(namesrv, "clusterList").ok().filter(|list| list.contains(&broker.broker))

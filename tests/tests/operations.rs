@@ -146,6 +146,7 @@ fn restore_is_a_loss_only_if_the_archive_lacks_messages() {
     transfer("export");
     move_store(&cluster, "n1", "first");
     restore();
+    cluster.settings += "takeOver=true\n";
     cluster.start(1);
     operator.settled(3);
     operator.run("produce orders 5 6");

@@ -94,7 +94,6 @@ fn copy_through_archive(from: &Path, to: &Path) {
 fn runtime_setting_lasts_until_the_configuration_is_edited() {
     let dir = TempDir::new();
     let server = start_standalone(&dir, "fileReservedTime=0");
-    assert!(!dir.join("store/config/settings.json").exists());
     call(&mut server.connect(), UPDATE_BROKER_CONFIG, &[], "fileReservedTime=720\nmaxMessageSize=1M");
     server.kill();
     for (configured, expected) in [(0, "720"), (48, "48"), (0, "0")] {

@@ -59,9 +59,12 @@ fn keys_and_topics_stay_with_a_broker_that_is_down() {
     let cluster = Cluster::builder().start();
     let [a, b] = ["a", "b"].map(|name| start_broker(&cluster, name));
     let cli = Cli { namesrv: &cluster.namesrv.namesrv, brokers: 2, user: None };
+    let operator = crate::catalog::Operator(cli.namesrv.into(), "");
+    operator.own("b");
     cli.text("topic create both --queues 2");
     cli.text("topic create fifo --queues 2 --type FIFO");
     cli.text("topic create pinned --broker a");
+    operator.settled(3);
     a.kill();
     wait_for_broker(&cluster, "a", false);
 
@@ -81,7 +84,7 @@ fn keys_and_topics_stay_with_a_broker_that_is_down() {
         serde_json::from_slice::<Value>(&route.body).expect("JSON")["orderTopicConf"].take()
     };
     assert_eq!(["both", "fifo"].map(order_conf), [Value::Null, json!("a:2;b:2")]);
-    cli.fails("topic update both --queues 4 --keep-order", 1, "it has the topic and is down");
+    cli.fails("topic update both --queues 4 --keep-order", 1, "is also on a, which is unavailable");
 
     let a = start_broker(&cluster, "a");
     assert_eq!(KEYS.map(|key| sender.send("both", key)), ["a0", "a1", "b0", "b1"]);

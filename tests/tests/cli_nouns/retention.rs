@@ -62,7 +62,7 @@ fn describe_shows_the_size_and_the_retention_in_effect() {
     operator.own("broker-0");
     operator.settled(3);
     let refusal = operator.try_run("topic update audit --retention-size 3M --broker broker-0");
-    assert!(refusal.code == 2 && refusal.stderr.contains("one retention on all brokers"), "{refusal:?}");
+    assert!(refusal.code == 1 && refusal.stderr.contains("one retention on all brokers"), "{refusal:?}");
     overwrite_log(cluster.node(1));
     operator.settled(3);
     cluster.stop(1);

@@ -77,6 +77,7 @@ pub(super) async fn route(
         | rc::GET_KVLIST_BY_NAMESPACE
         | rc::GET_NAMESRV_CONFIG
         | rc::GET_BROKER_MEMBER_GROUP
+        | rc::GET_CATALOG_STATUS
         | rc::GET_DEPARTED_BROKERS => Ok((namesrvs().collect(), Quorum::Any)),
         rc::PUT_KV_CONFIG
         | rc::DELETE_KV_CONFIG

@@ -84,7 +84,9 @@ impl<S: Store> Broker<S> {
             self.tables.holder.lockouts.remove(at);
             self.catalog_context().mark_catalog_changed(None);
         }
-        if step.must_apply(&self.tables.holder, &|| self.local().value(row.kind, &row.name)) {
+        if !self.confirms_own_setting(row)
+            && step.must_apply(&self.tables.holder, &|| self.local().value(row.kind, &row.name))
+        {
             self.apply_row(row);
         } else if row.kind == Kind::Topic {
             self.follow_retention(old.as_deref(), row);

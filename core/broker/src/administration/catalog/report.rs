@@ -6,6 +6,7 @@
 use alloc::sync::Arc;
 
 use skylark_core::catalog::{Draft, PAGE_BYTES, is_retirement};
+use skylark_core::config::shared::is_shared;
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::prelude::*;
 use skylark_core::wire::body::catalog::{Kind, Report, ReportItem, Row};
@@ -152,6 +153,11 @@ impl<S: Store> CatalogContext<'_, S> {
             let number = self.tables.holder.next_report(self.now.wall.0.max(adopted.saturating_add(1)));
             self.tables.holder.record_report(core::mem::replace(&mut self.catalog.has_reported, true));
             self.mark_catalog_changed(None);
+            for item in items.iter().filter(|item| item.kind == Kind::Setting && is_shared(&item.name)) {
+                let reported = item.value.clone().map(|value| (item.name.clone(), value));
+                let is_new = reported.as_ref().is_some_and(|it| !self.catalog.reported_settings.contains(it));
+                self.catalog.reported_settings.extend(reported.filter(|_| is_new));
+            }
             self.catalog.report = Report { broker: self.config.name.clone(), number, items };
             self.catalog.report_save = Some(self.writer.version(Table::Catalog));
         } else {

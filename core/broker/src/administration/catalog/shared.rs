@@ -3,8 +3,8 @@
 //! The brokers that a cluster had before these values offer their own, and the safest one prevails. After that, only a
 //! request changes a value, and it does so for the whole cluster.
 
-use skylark_core::config::SETTINGS;
 use skylark_core::config::shared::{SHARED_SETTINGS, prevailing};
+use skylark_core::config::{BrokerConfig, SETTINGS};
 use skylark_core::prelude::*;
 use skylark_core::settings;
 use skylark_core::topic_attributes::{TopicPolicy, set_retention};
@@ -14,14 +14,28 @@ use skylark_store::Store;
 use crate::Broker;
 
 impl<S: Store> Broker<S> {
-    /// Notes this broker's values of the shared settings that its copy does not have yet. Runs at startup.
+    /// Notes which shared settings the copy does not have yet. Runs at startup.
     pub(super) fn prepare_offers(&mut self) {
         self.catalog.started_empty = self.local().names(Kind::Topic).is_empty();
-        for key in SHARED_SETTINGS {
+        self.catalog.offers = SHARED_SETTINGS.map(|key| (key.into(), String::new())).into();
+        self.update_offers();
+        self.catalog.offers.retain(|(_, value)| !value.is_empty());
+    }
+
+    /// Offers this broker's current value of each shared setting that the copy does not have yet.
+    pub(super) fn update_offers(&mut self) {
+        for (key, value) in &mut self.catalog.offers {
             if self.tables.catalog.get(Kind::Setting, key).is_none_or(|row| row.definition.is_none()) {
-                self.catalog.offers.push((key.into(), self.setting_text(key)));
+                *value = setting_text(&self.config, key);
             }
         }
+    }
+
+    /// Returns whether `row` only confirms a value that this broker has reported. The broker may have a later one by now.
+    pub(super) fn confirms_own_setting(&mut self, row: &Row) -> bool {
+        let is_for_row = |(key, _): &mut (String, Text)| row.kind == Kind::Setting && *key == row.name;
+        let reported: Vec<_> = self.catalog.reported_settings.extract_if(.., is_for_row).collect();
+        reported.iter().any(|(_, value)| Some(value) == row.definition.as_ref())
     }
 
     /// Drops the offers that the cluster's values have caught up with.
@@ -40,7 +54,7 @@ impl<S: Store> Broker<S> {
     pub(super) fn settle_shared_settings(&mut self, offers: &[(String, String)]) {
         for key in SHARED_SETTINGS {
             let mut draft = self.tables.catalog.draft(Kind::Setting, key);
-            let own = draft.definition.is_none().then(|| self.setting_text(key));
+            let own = draft.definition.is_none().then(|| setting_text(&self.config, key));
             let known: Vec<Text> = draft.variants().filter_map(|value| value.clone()).collect();
             let offered = offers.iter().filter(|(name, _)| name == key).map(|(_, value)| &**value);
             let values = known.iter().map(|value| &*value.0).chain(offered).chain(own.as_deref());
@@ -68,8 +82,8 @@ impl<S: Store> Broker<S> {
             self.set_topic(self.now, config);
         }
     }
+}
 
-    fn setting_text(&self, key: &str) -> String {
-        settings::find(SETTINGS, key).map(|setting| (setting.get)(&self.config)).unwrap_or_default()
-    }
+fn setting_text(config: &BrokerConfig, key: &str) -> String {
+    settings::find(SETTINGS, key).map(|setting| (setting.get)(config)).unwrap_or_default()
 }

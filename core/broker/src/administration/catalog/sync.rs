@@ -24,8 +24,11 @@ const SYNC_TIMEOUT_MS: u64 = 24_000;
 impl<S: Store> Broker<S> {
     /// Returns why a registered broker is not ready.
     pub(crate) fn catalog_unready_reason(&self) -> Option<&'static str> {
-        (!self.catalog.links.is_empty() && !self.catalog.has_settled || self.catalog.store.loss.is_some())
-            .then_some("the broker is copying the cluster's catalog")
+        let is_creating = self.config.creates_catalog && self.catalog.adoption.is_some();
+        (!self.catalog.links.is_empty() && !self.catalog.has_settled
+            || is_creating
+            || self.catalog.store.loss.is_some())
+        .then_some("the broker is copying the cluster's catalog")
     }
 
     /// Applies deferred rows, reports this broker's own changes, and starts the exchanges that are due.
@@ -126,6 +129,7 @@ impl<S: Store> Broker<S> {
 
     fn finish_exchange(&mut self, at: usize, response: &Response<'_>) -> Result<(), SyncError> {
         self.catalog.links[at].members = None;
+        self.update_offers();
         match response.code {
             Code::SUCCESS => {}
             Code::REQUEST_CODE_NOT_SUPPORTED => return Err("does not support a catalog; upgrade or replace it".into()),

@@ -62,6 +62,8 @@ pub struct CatalogState {
     pub has_preceded_catalog: bool,
     /// This broker's values of the shared settings from before it followed the cluster's.
     pub offers: Vec<(String, String)>,
+    /// The values of shared settings that this broker has reported since their rows last changed.
+    pub reported_settings: Vec<(String, Text)>,
 }
 
 /// A master's progress toward a new catalog.
