@@ -13,6 +13,7 @@ const LOOPBACK: &str = "127.0.0.1";
 /// Describes a [`Cluster`]. The default is a NameServer without brokers.
 #[derive(Debug, Default)]
 #[must_use]
+#[expect(clippy::struct_excessive_bools, reason = "the options are independent")]
 pub struct ClusterBuilder {
     settings: String,
     namesrv_settings: String,
@@ -22,11 +23,22 @@ pub struct ClusterBuilder {
     ips: Vec<&'static str>,
     is_raft: bool,
     is_combined: bool,
+    lacks_catalog: bool,
     is_deployed: bool,
     network: Option<Network>,
 }
 
+/// Returns a broker's `namesrvAddr` with a further NameServer that never starts, so that the broker creates no catalog.
+pub fn without_catalog(namesrvs: &str) -> String {
+    format!("namesrvAddr={namesrvs};{}\n", reserve_address(LOOPBACK))
+}
+
 impl ClusterBuilder {
+    /// Keeps the brokers from creating a catalog, so that commands go to each server as with Apache's.
+    pub fn without_catalog(self) -> Self {
+        Self { lacks_catalog: true, ..self }
+    }
+
     /// Adds lines to the configuration file of every broker.
     pub fn settings(self, lines: &str) -> Self {
         Self { settings: self.settings + lines, ..self }
@@ -116,6 +128,9 @@ impl ClusterBuilder {
             Some(network) => format!("n{id}-{}:{}", network.address(id), Cluster::RAFT_PORT),
             None => format!("n{id}-{}", reserve_address(ip)),
         };
+        if self.lacks_catalog {
+            self.settings += &without_catalog(&address);
+        }
         Cluster {
             nodes: self.ips.iter().map(|_| None).collect(),
             namesrv: Server::run(&dir, &mut namesrv_command),

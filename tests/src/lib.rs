@@ -30,7 +30,7 @@ mod skip;
 
 pub use apache_proxy::{ApacheProxy, ApacheProxyOptions};
 pub use certificates::write_certificates;
-pub use cluster::{Cluster, ClusterBuilder};
+pub use cluster::{Cluster, ClusterBuilder, without_catalog};
 pub use confine::{confine_thread, spawn_confined};
 pub use content::{TAGS, body_of, key_of, tag_of};
 pub use dir::TempDir;

@@ -58,11 +58,6 @@ pub fn signs_in(address: &str, user: &str, password: &str) -> bool {
     outcome.code == 0 || outcome.stderr.contains("has no permission")
 }
 
-/// Returns a broker's `namesrvAddr` with a further NameServer that never starts, so that the broker creates no catalog.
-pub fn without_catalog(namesrvs: &str) -> String {
-    format!("namesrvAddr={namesrvs};{}\n", reserve_address("127.0.0.1"))
-}
-
 /// Starts two masters with users, and a catalog that `broker-0` owns.
 pub fn two_brokers() -> (Cluster, Operator) {
     let cluster = Cluster::builder().masters(2).shared_settings(USERS).start();
@@ -84,11 +79,10 @@ fn old_cluster_adopts_a_catalog_without_widening_rights() {
         |name, settings| Server::start_role(&dir, "broker", name, &format!("{settings}\nnamesrvAddr={}", operator.0));
     let a = start("a", settings("a"));
     let b = start("b", settings("b"));
-    wait_for("the adoption", TIMEOUT, || {
-        operator.try_run("catalog show").stdout.contains("user early is missing on broker-a").then_some(())
+    let overrides = wait_for("the adoption", TIMEOUT, || {
+        Some(operator.settled(3)["overrides"].to_string()).filter(|it| it.contains("early") && it.contains("orders"))
     });
-    let overrides = operator.settled(3)["overrides"].to_string();
-    assert!(overrides.contains("early") && overrides.contains("orders") && !overrides.contains("alice"), "{overrides}");
+    assert!(!overrides.contains("alice"), "{overrides}");
     assert!(operator.run("status").stdout.contains("message.dedup"), "the topic still differs");
     assert_eq!(operator.run("consume orders -g billing --count 800").stdout.lines().count(), 800);
 
@@ -248,6 +242,7 @@ fn restored_owner_undoes_nothing_and_yields_to_its_successor() {
     fs::remove_dir_all(&store).expect("remove the store");
     transfer("import");
     fs::write(store.join("config/users.json"), users).expect("restore the users");
+    cluster.settings += "takeOver=true\n";
     cluster.start(0);
     let shown = operator.settled(3);
     assert_eq!((&shown["owner"], &shown["overrides"]), (&json!("broker-1"), &json!([])));

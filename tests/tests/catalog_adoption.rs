@@ -5,9 +5,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
-use skylark_tests::{Cluster, Server, binary, wait_for};
+use skylark_tests::{Cluster, Server, binary, wait_for, without_catalog};
 
-use crate::catalog::{INNER, Operator, signs_in, without_catalog};
+use crate::catalog::{INNER, Operator, signs_in};
 use crate::cli_status::wait_for_status;
 use crate::front_door::USERS;
 
@@ -48,9 +48,15 @@ fn store(arguments: &[&str]) {
 fn safest_settings_prevail_at_adoption_and_then_only_a_command_changes_them() {
     let cluster = Cluster::builder().start();
     let operator = operator(&cluster);
-    let _a = cluster.start_broker("a", "fileReservedTime=24\ncreateCatalog=true");
-    let b = cluster.start_broker("b", "fileReservedTime=720\nflushDiskType=ASYNC_FLUSH");
-    assert_eq!(operator.settled(3)["owner"], "a");
+    let settings = [("a", "fileReservedTime=24"), ("b", "fileReservedTime=720\nflushDiskType=ASYNC_FLUSH")];
+    for (name, settings) in settings {
+        let broker = cluster.start_broker(name, &(without_catalog(&operator.0) + settings));
+        broker.create_topic("orders", 1);
+        assert!(broker.stop().success());
+    }
+    let [_a, b] = settings.map(|(name, settings)| cluster.start_broker(name, settings));
+    operator.own("a");
+    operator.settled(3);
     await_setting(&operator, "fileReservedTime", "720", 2);
     await_setting(&operator, "flushDiskType", "SYNC_FLUSH", 2);
 

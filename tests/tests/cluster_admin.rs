@@ -22,7 +22,7 @@ pub fn start_broker(tmp: &TempDir, name: &str, namesrvs: &str, settings: &str) -
         tmp,
         "broker",
         name,
-        &format!("{AUTH}{}{settings}", crate::catalog::without_catalog(namesrvs)),
+        &format!("{AUTH}{}{settings}", skylark_tests::without_catalog(namesrvs)),
     );
     for namesrv in namesrvs.split(';') {
         wait_for("the broker to register", Duration::from_mins(1), || {

@@ -16,7 +16,7 @@ fn messages(findings: &Value) -> Vec<&str> {
 
 #[test]
 fn status_compares_the_users_of_masters_slaves_and_namesrvs() {
-    let cluster = Cluster::builder().shared_settings(USERS).start();
+    let cluster = Cluster::builder().without_catalog().shared_settings(USERS).start();
     let namesrv = &cluster.namesrv.namesrv;
     let port = skylark_tests::reserve_address("127.0.0.1");
     let port = port.rsplit(':').next().expect("a port");
@@ -51,7 +51,7 @@ fn status_compares_the_users_of_masters_slaves_and_namesrvs() {
 
 #[test]
 fn clusters_that_share_a_namesrv_can_have_different_users() {
-    let cluster = Cluster::builder().masters(1).shared_settings(USERS).start();
+    let cluster = Cluster::builder().without_catalog().masters(1).shared_settings(USERS).start();
     let namesrv = &cluster.namesrv.namesrv;
     let _other = cluster.start_broker("b", "brokerClusterName=other");
     wait_for_status(namesrv, &format!("--expect broker-0,b {ADMIN}"), 0, &[]);
@@ -61,7 +61,7 @@ fn clusters_that_share_a_namesrv_can_have_different_users() {
 
 #[test]
 fn status_tells_harmful_differences_from_those_that_can_be_deliberate() {
-    let cluster = Cluster::builder().masters(2).start();
+    let cluster = Cluster::builder().without_catalog().masters(2).start();
     let namesrv = &cluster.namesrv.namesrv;
     assert_eq!(messages(&wait_for_status(namesrv, "--expect broker-0,broker-1", 0, &[])["notes"]), [""; 0]);
     run_ok(namesrv, "topic create orders --queues 4 -b broker-0");
@@ -81,7 +81,7 @@ fn status_tells_harmful_differences_from_those_that_can_be_deliberate() {
 
 #[test]
 fn config_describe_shows_the_source_of_each_value() {
-    let cluster = Cluster::builder().masters(2).settings("maxTopics=77\n").start();
+    let cluster = Cluster::builder().without_catalog().masters(2).settings("maxTopics=77\n").start();
     let namesrv = &cluster.namesrv.namesrv;
     wait_for_status(namesrv, "--expect broker-0,broker-1", 0, &[]);
     run_ok(namesrv, &format!("admin updateBrokerConfig -b {} -k maxTopics -v 88", cluster.node(1).broker));
@@ -96,7 +96,7 @@ fn config_describe_shows_the_source_of_each_value() {
 
 #[test]
 fn user_is_needed_only_on_the_brokers_of_its_topics() {
-    let cluster = Cluster::builder().masters(2).shared_settings(USERS).start();
+    let cluster = Cluster::builder().without_catalog().masters(2).shared_settings(USERS).start();
     let namesrv = &cluster.namesrv.namesrv;
     let own = &cluster.node(0).broker;
     let other = &cluster.node(1).broker;

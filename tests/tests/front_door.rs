@@ -268,14 +268,16 @@ fn commands_see_each_namesrv_and_the_door_outlasts_them() {
     let broker = Server::start_role(&dir, "broker", "a", &format!("{settings}frontDoor={door}"));
     wait_for("the front door", TIMEOUT, || (get(&door, "/readyz", &[]).status == 200).then_some(()));
     assert_eq!(get(&untrusted, "/readyz", &[]).status, 503);
+    wait_for("the catalog", TIMEOUT, || run(&door, "admin", "catalog show").status.success().then_some(()));
     admin(&door, "user create app --password app-secret");
     namesrvs[1].set_paused(true);
     let status = String::from_utf8(run(&door, "admin", "status").stdout).expect("text");
     assert!(status.contains(&format!("NameServer {} is unreachable", namesrvs[1].namesrv)), "{status}");
-    assert!(!run(&door, "admin", "user delete app --yes").status.success());
-    namesrvs[1].set_paused(false);
     admin(&door, "user delete app --yes");
-    assert!(!run(&door, "admin", "user delete app --yes").status.success(), "a server still has the user");
+    namesrvs[1].set_paused(false);
+    wait_for("every server to lose the user", TIMEOUT, || {
+        (!crate::catalog::signs_in(&namesrvs[1].namesrv, "app", "app-secret")).then_some(())
+    });
 
     drop(namesrvs);
     wait_for("the broker to notice", TIMEOUT, || (get(&broker.broker, "/readyz", &[]).status == 503).then_some(()));

@@ -425,7 +425,7 @@ fn moving_keys_warns_of_apache_producers_and_status_reports_their_pause() {
 
 #[test]
 fn commands_name_a_broker_that_is_down_in_text_and_in_json() {
-    let mut cluster = Cluster::builder().masters(2).start();
+    let mut cluster = Cluster::builder().without_catalog().masters(2).start();
     let operator = Operator(cluster.namesrv.namesrv.clone(), INNER);
     wait_for_status(&operator.0, "--expect broker-0,broker-1", 0, &[]);
     operator.run("topic create orders");

@@ -98,7 +98,7 @@ fn inner_credentials_change_one_server_at_a_time() {
 
 #[test]
 fn deleting_the_initial_user_warns_that_it_returns() {
-    let cluster = Cluster::builder().masters(1).shared_settings(USERS).start();
+    let cluster = Cluster::builder().without_catalog().masters(1).shared_settings(USERS).start();
     wait_for_status(&cluster.namesrv.namesrv, ADMIN, 0, &[]);
     let admin = |line: &str| run_ok(&cluster.namesrv.namesrv, &format!("{line} {ADMIN}"));
     admin("user create root --type super --password root-secret");

@@ -23,8 +23,8 @@ pub mod json;
 pub mod lane;
 pub mod light;
 pub mod names;
-#[cfg(feature = "server")]
 pub mod reason;
+#[cfg(feature = "server")]
 pub mod receipt_handle;
 pub mod reply;
 pub mod request;

@@ -6,6 +6,7 @@ use core::fmt;
 use super::object::{Value, named_value, objects};
 use crate::prelude::*;
 use crate::time::Unix;
+#[cfg(feature = "server")]
 use crate::topic_attributes::{Retention, TopicPolicy, set_retention};
 use crate::wire::WireError;
 use crate::wire::json::{self, Reader};
@@ -83,11 +84,13 @@ impl Text {
     }
 
     /// Returns the retention of a topic.
+    #[cfg(feature = "server")]
     pub fn retention(&self) -> Option<Retention> {
         Some(TopicPolicy::of(&self.to_topic()?.attributes).retention())
     }
 
     /// Sets the retention of a topic.
+    #[cfg(feature = "server")]
     pub fn set_retention(&mut self, retention: Retention) {
         if let Some(mut topic) = self.to_topic().filter(|_| self.retention() != Some(retention)) {
             set_retention(&mut topic.attributes, retention);
