@@ -23,6 +23,18 @@ pub(crate) struct Target {
     /// The name that messages use for the server.
     pub name: String,
     pub address: String,
+    /// The server's broker name, or `None` for a NameServer.
+    broker: Option<String>,
+}
+
+impl Target {
+    fn broker(broker: &str, name: impl Into<String>, address: &str) -> Self {
+        Self { name: name.into(), address: address.into(), broker: Some(broker.into()) }
+    }
+
+    fn namesrv(address: String) -> Self {
+        Self { name: format!("NameServer {address}"), address, broker: None }
+    }
 }
 
 /// The kind of a change.
@@ -42,8 +54,8 @@ pub(crate) struct FanOut {
     pub targets: Vec<Target>,
     /// The address of each master outside the selected cluster, with the name of its cluster.
     pub other_masters: Vec<(String, String)>,
-    /// The name of each server that the change has missed, with the reason.
-    missed: Vec<(String, CommandError)>,
+    /// Each server that the change has missed, with the reason.
+    missed: Vec<(Target, CommandError)>,
     namesrvs: Vec<String>,
     failed_namesrvs: Vec<(String, CommandError)>,
     catalog: Option<CatalogView>,
@@ -60,7 +72,7 @@ impl FanOut {
     pub(crate) async fn to_brokers(cmd: &Invocation) -> Result<Self, CommandError> {
         let mut fan_out = Self::default();
         if let Some(address) = cmd.get("brokerAddr") {
-            fan_out.targets.push(Target { name: address.into(), address: address.into() });
+            fan_out.targets.push(Target::broker(address, address, address));
             return Ok(fan_out);
         }
         let cluster = cmd.get("clusterName");
@@ -86,7 +98,7 @@ impl FanOut {
             for replica in response.and_then(|response| Departed::parse(&response)).unwrap_or_default() {
                 if replica.is_in(cluster) && known.insert(replica.name.clone()) {
                     let reason = "it is down; start it, or retire it with `skylark retire`";
-                    fan_out.miss(replica.name, CommandError::Failed(reason.into()));
+                    fan_out.miss(Target::broker(&replica.name, &replica.name, ""), CommandError::Failed(reason.into()));
                 }
             }
         }
@@ -102,7 +114,7 @@ impl FanOut {
         let is_raft = is_raft_node(&settings);
         for (id, address) in broker.addresses.iter().filter(|(id, _)| *id == 0 || !is_raft) {
             let name = if *id == 0 { name.clone() } else { format!("{name} slave {id}") };
-            self.targets.push(Target { name, address: address.clone() });
+            self.targets.push(Target::broker(&broker.name, name, address));
         }
         if broker.master().is_none() {
             let reason = if is_raft {
@@ -110,7 +122,7 @@ impl FanOut {
             } else {
                 "the master is not registered; start it, or promote a slave"
             };
-            self.miss(name.clone(), CommandError::Failed(reason.into()));
+            self.miss(Target::broker(name, name, ""), CommandError::Failed(reason.into()));
         } else if !is_raft {
             // NameServers drop a slave as soon as it stops, so only the master's settings reveal that it exists.
             let listed = settings["haSlaves"].as_str().unwrap_or_default();
@@ -120,7 +132,7 @@ impl FanOut {
                     "the master has haSlaves={listed}, but the NameServers list {}; start the missing slave, or remove it from haSlaves",
                     pluralize(registered, "slave")
                 );
-                self.miss(format!("a slave of {name}"), CommandError::Failed(reason));
+                self.miss(Target::broker(name, format!("a slave of {name}"), ""), CommandError::Failed(reason));
             }
         }
     }
@@ -137,7 +149,7 @@ impl FanOut {
                 Ok(response) if without_users.contains(&response.code) => {}
                 Ok(_) => {
                     has_users = true;
-                    self.targets.push(Target { name: format!("NameServer {address}"), address });
+                    self.targets.push(Target::namesrv(address));
                 }
                 Err(error) => self.failed_namesrvs.push((address, error)),
             }
@@ -145,7 +157,7 @@ impl FanOut {
         // Assume that an unreachable NameServer is configured like the others.
         for (address, error) in std::mem::take(&mut self.failed_namesrvs) {
             if has_users {
-                self.miss(format!("NameServer {address}"), error);
+                self.miss(Target::namesrv(address), error);
             } else {
                 cmd.note(format!(
                     "skipped NameServer {address}, which needs this change only if it has authentication enabled: {error}"
@@ -187,7 +199,7 @@ impl FanOut {
         if let Some(owner) = view.master(view.owner()).filter(is_following) {
             self.writers.push(owner.into());
             // A NameServer keeps a deleted user that another cluster may have.
-            let is_shared = |target: &Target| !self.other_masters.is_empty() && target.name.starts_with("NameServer ");
+            let is_shared = |target: &Target| !self.other_masters.is_empty() && target.broker.is_none();
             let is_follower = |target: &mut Target| {
                 target.address != owner && following.contains(&target.address) && !is_shared(target)
             };
@@ -203,14 +215,11 @@ impl FanOut {
                 return Err(if is_owner_foreign { CommandError::Failed(foreign) } else { view.owner_down() });
             }
         }
-        let is_member = |name: &str| {
-            name.starts_with("NameServer ") || view.members().any(|member| name.split(' ').any(|word| word == member))
-        };
+        let is_member = |target: &Target| target.broker.as_ref().is_none_or(|name| view.members().any(|it| it == name));
         let has_owner = view.master(view.owner()).is_some_and(|owner| is_following(&owner));
-        let down =
-            self.targets.extract_if(.., |target| unreachable.contains(&target.address) && is_member(&target.name));
-        let missed = self.missed.extract_if(.., |(name, _)| is_member(name)).map(|(name, _)| name);
-        for name in down.map(|target| target.name).chain(missed) {
+        let down = self.targets.extract_if(.., |target| unreachable.contains(&target.address) && is_member(target));
+        let missed = self.missed.extract_if(.., |(target, _)| is_member(target)).map(|(target, _)| target);
+        for Target { name, .. } in down.chain(missed) {
             if has_owner {
                 cmd.note_catch_up(&name);
             } else {
@@ -234,9 +243,9 @@ impl FanOut {
         cmd.send_change(address, request).await.map(drop)
     }
 
-    /// Records that the change did not reach the server `name`.
-    pub(crate) fn miss(&mut self, name: String, error: CommandError) {
-        self.missed.push((name, error));
+    /// Records that the change did not reach a server.
+    pub(crate) fn miss(&mut self, target: Target, error: CommandError) {
+        self.missed.push((target, error));
     }
 
     /// Waits for the followers of the catalog, and adds them to `reached`, the servers that have the change. Returns an
@@ -248,7 +257,7 @@ impl FanOut {
         reached: &mut Vec<String>,
     ) -> Result<(), CommandError> {
         if let Some(view) = self.catalog.as_ref().filter(|view| reached.iter().any(|name| name == view.owner())) {
-            for Target { name, address } in &self.followers {
+            for Target { name, address, .. } in &self.followers {
                 if cmd.await_catalog(name, address, &view.cluster, self.version.get().unwrap_or(0)).await {
                     reached.push(name.clone());
                 }
@@ -260,7 +269,8 @@ impl FanOut {
         if self.missed.is_empty() {
             return Ok(());
         }
-        let missed: Vec<String> = self.missed.iter().map(|(name, error)| format!("Missed {name}: {error}.")).collect();
+        let missed: Vec<String> =
+            self.missed.iter().map(|(Target { name, .. }, error)| format!("Missed {name}: {error}.")).collect();
         let reached = if reached.is_empty() { "no server".into() } else { reached.join(", ") };
         Err(CommandError::Failed(format!(
             "{change} is incomplete: done on {reached}. {} Repeat the command to reach the rest",

@@ -8,7 +8,7 @@ use skylark_core::wire::reason::Reason;
 use skylark_core::wire::request::{Auth, Body, Request};
 use skylark_core::wire::sign::Credentials;
 
-use super::fan_out::{FanOut, Scope, Target};
+use super::fan_out::{FanOut, Scope};
 use super::transport::Isolated;
 use super::{CommandError, CommandOutput, Invocation, send_request};
 
@@ -84,26 +84,28 @@ pub(crate) async fn change_servers(cmd: &Invocation, name: &str) -> Result<Vec<S
     let mut reached = Vec::new();
     let mut unneeded = Vec::new();
     let mut targets = std::mem::take(&mut fan_out.targets).into_iter();
-    while let Some(Target { name, address }) = targets.next() {
-        match apply(cmd, &fan_out, &address, &requests).await {
-            UserChange::Done => reached.push(name),
-            UserChange::Unneeded(error) => unneeded.push((name, error)),
-            UserChange::Failed(error) => fan_out.miss(name, error),
+    while let Some(server) = targets.next() {
+        match apply(cmd, &fan_out, &server.address, &requests).await {
+            UserChange::Done => reached.push(server.name),
+            UserChange::Unneeded(error) => unneeded.push((server, error)),
+            UserChange::Failed(error) => fan_out.miss(server, error),
             // Continuing would give one user different passwords on different servers.
             UserChange::Conflict(error) if reached.is_empty() => return Err(error),
             UserChange::Conflict(error) => {
-                let reason =
-                    CommandError::Failed(format!("not attempted, because {name} has a different user {target}"));
-                fan_out.miss(name, error);
-                targets.by_ref().for_each(|skipped| fan_out.miss(skipped.name, reason.clone()));
+                let reason = CommandError::Failed(format!(
+                    "not attempted, because {} has a different user {target}",
+                    server.name
+                ));
+                fan_out.miss(server, error);
+                targets.by_ref().for_each(|skipped| fan_out.miss(skipped, reason.clone()));
             }
         }
     }
-    for (name, error) in unneeded {
+    for (server, error) in unneeded {
         if reached.is_empty() {
-            fan_out.miss(name, error);
+            fan_out.miss(server, error);
         } else {
-            cmd.note(format!("left {name} unchanged: {error}"));
+            cmd.note(format!("left {} unchanged: {error}", server.name));
         }
     }
     fan_out.finish(cmd, &format!("{name} {target}"), &mut reached).await?;

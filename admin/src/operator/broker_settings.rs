@@ -5,7 +5,7 @@ use skylark_core::wire::request::{Admin, Body, Request};
 use super::{Cluster, Result};
 use crate::Invocation;
 use crate::cluster::properties;
-use crate::fan_out::{FanOut, Scope, Target};
+use crate::fan_out::{FanOut, Scope};
 
 #[derive(Clone, Debug)]
 pub struct BrokerSetting {
@@ -50,10 +50,10 @@ impl Invocation {
         let mut fan_out = FanOut::to_brokers(self).await?;
         let mut reached = Vec::new();
         fan_out.use_catalog(self, Scope::Settings).await?;
-        for Target { name, address } in std::mem::take(&mut fan_out.targets) {
-            match fan_out.send(self, &address, &request).await {
-                Ok(()) => reached.push(name),
-                Err(error) => fan_out.miss(name, error),
+        for target in std::mem::take(&mut fan_out.targets) {
+            match fan_out.send(self, &target.address, &request).await {
+                Ok(()) => reached.push(target.name),
+                Err(error) => fan_out.miss(target, error),
             }
         }
         let keys: Vec<_> = changes.iter().map(|(key, _)| &**key).collect();

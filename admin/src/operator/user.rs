@@ -215,13 +215,13 @@ impl Invocation {
         fan_out.use_catalog(self, Scope::Permissions(user)).await?;
         let mut reached = Vec::new();
         let mut has_changed = false;
-        for Target { name, address } in std::mem::take(&mut fan_out.targets) {
-            match self.change_server_permissions(&fan_out, &address, user, resources, change).await {
+        for target in std::mem::take(&mut fan_out.targets) {
+            match self.change_server_permissions(&fan_out, &target.address, user, resources, change).await {
                 Ok(changed) => {
                     has_changed |= changed;
-                    reached.push(name);
+                    reached.push(target.name);
                 }
-                Err(error) => fan_out.miss(name, error),
+                Err(error) => fan_out.miss(target, error),
             }
         }
         fan_out.finish(self, &format!("the change of the permissions of {user}"), &mut reached).await?;

@@ -21,6 +21,11 @@ export function codecOf(bodyError: string): Codec | undefined {
   return /\b(?:LZ4|ZSTD)\b/.exec(bodyError)?.[0] as Codec | undefined;
 }
 
+/** Returns the `reason` of a `BodyError` for a body that `decompress` has just failed to decode. */
+export function decompressionReason(): string | undefined {
+  return glue === undefined ? "decoder_unavailable" : undefined;
+}
+
 /** Returns the decompressed body, or a description of the failure. */
 export function decompress(codec: Codec, stored: Uint8Array): Uint8Array | string {
   if (glue === undefined) {

@@ -100,7 +100,7 @@ function unreachable({ shown, namesrvs, advice }: Way, error: SkylarkError): Sky
   const message = `cannot connect to ${[shown, ...namesrvs.slice(1)].join(" or ")}: ${error.message}${advice}`;
   // Where the runtime says so: a token, a path or a certificate that is wrong stays wrong.
   const final = /response: 4\d\d|certificate/i.test(error.message);
-  return new ConnectionError(message, error.code, error.codeName, !final, { cause: error });
+  return new ConnectionError(message, error.code, error.codeName, !final, { cause: error, reason: error.reason });
 }
 
 function randomId(): string {

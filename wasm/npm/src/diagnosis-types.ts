@@ -42,6 +42,8 @@ export interface Problem {
   readonly topic?: string;
   /** The cause of a loss, or the health of edges. */
   readonly cause?: string;
+  /** The `SkylarkError.reason` with which a server has refused the check. */
+  readonly reason?: string;
   /** The number of lost or waiting messages, dead letters or edges. For a loss, 0 means unknown. */
   readonly count?: number;
   /** The evidence about a failing, blocked or lagging group. */

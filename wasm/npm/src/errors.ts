@@ -12,6 +12,8 @@ export interface Failure {
   readonly codeName: string;
   readonly message: string;
   readonly retryable: boolean;
+  readonly reason?: string | undefined;
+  readonly storedOn?: string | undefined;
 }
 
 /** Anything that goes wrong in this package. */
@@ -23,12 +25,18 @@ export class SkylarkError extends Error {
   readonly codeName: string;
   /** The same call may succeed later without a change. */
   readonly retryable: boolean;
+  /** The cause, if `codeName` does not identify it, such as "bad_signature". Later releases add reasons. */
+  declare readonly reason?: string;
+  /** The broker that has stored the message of a failed send, but can still lose it. */
+  declare readonly storedOn?: string;
 
-  constructor(message: string, code: number, codeName: string, retryable: boolean, options?: ErrorOptions) {
+  constructor(message: string, code: number, codeName: string, retryable: boolean, options?: ErrorOptions & { reason?: string | undefined; storedOn?: string | undefined }) {
     super(message, options);
     this.code = code;
     this.codeName = codeName;
     this.retryable = retryable;
+    if (options?.reason) this.reason = options.reason;
+    if (options?.storedOn) this.storedOn = options.storedOn;
   }
 
   /** A bundler can give each part of an application its own copy of these classes. */
@@ -45,7 +53,7 @@ export class SkylarkError extends Error {
   /** For logs: an Error's own fields do not hold its message. */
   toJSON(): object {
     const { name, message, code, codeName, retryable } = this;
-    return { name, message, code, codeName, retryable };
+    return { name, message, code, codeName, retryable, ...detailsOf(this) };
   }
 }
 
@@ -78,7 +86,7 @@ export class BodyError extends SkylarkError {
   override name = "BodyError";
   readonly #raw: Uint8Array;
 
-  constructor(message: string, codeName: string, raw: Uint8Array, options?: ErrorOptions) {
+  constructor(message: string, codeName: string, raw: Uint8Array, options?: ErrorOptions & { reason?: string | undefined }) {
     super(message, -1, codeName, false, options);
     this.#raw = raw;
   }
@@ -98,10 +106,16 @@ export function tell<T extends readonly unknown[]>(listener: (...told: T) => unk
   }
 }
 
+/** Returns those of the optional fields that are set. */
+function detailsOf({ reason, storedOn }: Pick<Failure, "reason" | "storedOn">): Pick<Failure, "reason" | "storedOn"> {
+  return { ...(reason && { reason }), ...(storedOn && { storedOn }) };
+}
+
 /** The opposite of `errorFrom`: what of an error can be told to another tab. */
-export function failureOf({ code, codeName, message, retryable, name }: SkylarkError): Failure {
+export function failureOf(error: SkylarkError): Failure {
+  const { code, codeName, message, retryable, name } = error;
   const kinds = { ConnectionError: "connection", TimeoutError: "timeout", RefusedError: "refused", UsageError: "usage" } as const;
-  return { kind: kinds[name as keyof typeof kinds] ?? "other", code, codeName, message, retryable };
+  return { kind: kinds[name as keyof typeof kinds] ?? "other", code, codeName, message, retryable, ...detailsOf(error) };
 }
 
 /** The error for a failure that the wasm module reported. */
@@ -109,11 +123,11 @@ export function errorFrom(failure: Failure): SkylarkError {
   const { kind, code, codeName, retryable } = failure;
   const message = redact(failure.message);
   switch (kind) {
-    case "connection": return new ConnectionError(withTlsOptions(message), code, codeName, retryable);
-    case "timeout": return new TimeoutError(message, code, codeName, retryable);
-    case "refused": return new RefusedError(message, code, codeName, retryable);
+    case "connection": return new ConnectionError(withTlsOptions(message), code, codeName, retryable, failure);
+    case "timeout": return new TimeoutError(message, code, codeName, retryable, failure);
+    case "refused": return new RefusedError(message, code, codeName, retryable, failure);
     case "usage": return new UsageError(message, code, codeName);
-    case "other": return new SkylarkError(message, code, codeName, retryable);
+    case "other": return new SkylarkError(message, code, codeName, retryable, failure);
   }
 }
 

@@ -2,7 +2,7 @@
 // consumers look at few.
 
 import { duration, maybe, text } from "./check.js";
-import { type CodecLoader, codecOf, decompress } from "./codecs.js";
+import { type CodecLoader, codecOf, decompress, decompressionReason } from "./codecs.js";
 import { BodyError, UsageError } from "./errors.js";
 import { LITE_TOPIC, SUBJECT } from "./lite-name.js";
 import type { Parcel } from "./parcel.js";
@@ -234,7 +234,8 @@ export class ReceivedMessage implements Delivery {
     if (this.#trouble === undefined) return;
     const failure = this.#decompress();
     if (failure === undefined) return;
-    throw new BodyError(`cannot read ${this.#name()}: ${failure}`, "BODY_UNREADABLE", this.#buffer.slice(this.#from, this.#from + this.#length));
+    const reason = codecOf(this.#trouble) && decompressionReason();
+    throw new BodyError(`cannot read ${this.#name()}: ${failure}`, "BODY_UNREADABLE", this.#buffer.slice(this.#from, this.#from + this.#length), { reason });
   }
 
   /** Decodes a body that the client module left compressed. Returns the reason if the body is unreadable. */

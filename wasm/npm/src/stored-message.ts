@@ -1,6 +1,6 @@
 // Messages that the operator API reads from queues and from the key index.
 
-import { type CodecLoader, decompress, MAX_BODY_BYTES } from "./codecs.js";
+import { type CodecLoader, decompress, decompressionReason, MAX_BODY_BYTES } from "./codecs.js";
 import { BodyError } from "./errors.js";
 import { LITE_TOPIC, SUBJECT } from "./lite-name.js";
 import { IDEMPOTENCY_KEY, unpack } from "./message.js";
@@ -124,6 +124,7 @@ class DecodedMessage implements StoredMessage {
   readonly bornHost: string;
   readonly storeHost: string;
   readonly reconsumeTimes: number;
+  readonly #reason: string | undefined;
 
   /** `body` is the decompressed body, or the reason that there is none. */
   constructor(record: StoredRecord, body: Uint8Array | string) {
@@ -141,6 +142,8 @@ class DecodedMessage implements StoredMessage {
     this.dedupKey = this.properties.__DEDUP_KEY;
     this.body = typeof body === "string" ? record.body : body;
     this.bodyError = typeof body === "string" ? body : null;
+    const codec = CODECS[record.sysFlag & CODEC_MASK];
+    this.#reason = codec === "LZ4" || codec === "ZSTD" ? decompressionReason() : undefined;
     this.bornAt = new Date(record.bornTime);
     this.storedAt = new Date(record.storeTime);
     this.bornHost = record.bornHost;
@@ -150,7 +153,8 @@ class DecodedMessage implements StoredMessage {
 
   text(): string {
     if (this.bodyError === null) return new TextDecoder().decode(this.body);
-    throw new BodyError(`cannot read message ${this.messageId}: ${this.bodyError}`, "BODY_UNREADABLE", this.body);
+    const message = `cannot read message ${this.messageId}: ${this.bodyError}`;
+    throw new BodyError(message, "BODY_UNREADABLE", this.body, { reason: this.#reason });
   }
 
   json<T = unknown>(): T {

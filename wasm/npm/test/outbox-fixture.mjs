@@ -11,7 +11,7 @@ const RETRYABLE = ["TOPIC_NOT_EXIST", "NO_PERMISSION", "SERVICE_NOT_AVAILABLE", 
 export const refusal = (/** @type {string} */ name) => new RefusedError(name, 1, name, RETRYABLE.includes(name));
 /** Returns the client's error for a message that was stored, but not flushed or replicated. */
 export const unconfirmed = (/** @type {string} */ name, /** @type {string} */ broker) =>
-  new RefusedError(`broker '${broker}' stored a message for topic 'T', but can still lose it: ${name}`, 1, name, true);
+  new RefusedError(name, 1, name, true, { storedOn: broker });
 export const disconnected = () => new ConnectionError("the connection closed", 10001, "CONNECT_BROKER", true);
 export const sleep = (/** @type {number} */ ms) => new Promise((resolve) => setTimeout(resolve, ms));
 

@@ -46,6 +46,8 @@ export interface Polled<T> {
   readonly value: Accessor<T | null>;
   /** The message of the latest request's error, or "". */
   readonly error: Accessor<string>;
+  /** The latest request's error, or null. */
+  readonly failure: Accessor<unknown>;
   /** Repeats the request now. Call it after a change. */
   refresh(): void;
 }
@@ -58,18 +60,18 @@ export function poll<K, T>(
   interval: Interval = DEFAULT_INTERVAL_MS,
 ): Polled<T> {
   const [value, setValue] = createSignal<T | null>(null);
-  const [error, setError] = createSignal("");
-  const show = (result: T | null, message: string): void =>
+  const [failure, setFailure] = createSignal<unknown>(null);
+  const show = (result: T | null): void =>
     batch(() => {
       setValue(() => result);
-      setError(message);
+      setFailure(null);
     });
   const currentKey = createMemo(key);
   let refresh = (): void => undefined;
   createEffect(() => {
     session.choice();
     currentKey();
-    show(null, "");
+    show(null);
   });
   createEffect(() => {
     const subject = currentKey();
@@ -79,12 +81,12 @@ export function poll<K, T>(
     const task = async (): Promise<void> => {
       try {
         const result = await request(await session.commands(), subject, stop.signal);
-        if (!stop.signal.aborted) show(result, "");
-      } catch (failure) {
-        if (!stop.signal.aborted) setError(describe(failure));
+        if (!stop.signal.aborted) show(result);
+      } catch (error) {
+        if (!stop.signal.aborted) setFailure(() => error);
       }
     };
     refresh = untrack(() => repeat(task, interval, stop.signal));
   });
-  return { value, error, refresh: () => refresh() };
+  return { value, failure, error: createMemo(() => describe(failure())), refresh: () => refresh() };
 }

@@ -1,11 +1,11 @@
 // The connection to the chosen cluster: its state, and reconnection with backoff.
 
-import { type Client, ConnectionError, connect } from "skylark-mq";
+import { type Client, ConnectionError, connect, SkylarkError } from "skylark-mq";
 import type { Commands, PartialResult } from "skylark-mq/admin";
 import type { Persist } from "skylark-mq/tab";
 import { type Accessor, batch, createComputed, createMemo, createSignal, on } from "solid-js";
 import { assumedServer, type Host, probeHost, rememberedHost, rememberHost, STATIC_HOST } from "./connection/host.ts";
-import { type Credentials, isAuthenticationError, ServerAccess } from "./connection/server.ts";
+import { type Credentials, isAuthenticationError, type MissingFlag, ServerAccess } from "./connection/server.ts";
 import {
   proposeToken,
   removeToken,
@@ -56,6 +56,8 @@ export interface Session {
   checkBrokers(): Promise<void>;
   /** Returns the relay's reason for closing the last connection to a broker, or "". */
   closeReason(address: string): string;
+  /** Returns the flag without which the relay refuses a broker, or null if it needs none. */
+  missingFlag(address: string): MissingFlag | null;
   /** The access key of the signed-in user. */
   readonly user: Accessor<string | null>;
   /** Signs all requests as a user. Rejects if the cluster refuses the credentials, which are never stored. */
@@ -279,6 +281,7 @@ export function createSession(): Session {
     retryNow: restart,
     checkBrokers,
     closeReason: (address) => access?.closeReason(address) ?? "",
+    missingFlag: (address) => access?.missingFlag(address) ?? null,
     user: () => (choice() === "server" ? (credentials()?.accessKey ?? null) : null),
     signIn,
     signOut() {
@@ -313,6 +316,11 @@ export function createSession(): Session {
 export function describe(error: unknown): string {
   if (error === null || error === undefined) return "";
   return error instanceof Error ? error.message : String(error);
+}
+
+/** Returns the typed cause of an error, if it has one. */
+export function reasonOf(error: unknown): string | undefined {
+  return error instanceof SkylarkError ? error.reason : undefined;
 }
 
 export function describeFailures({ failures }: PartialResult): string {

@@ -14,6 +14,7 @@ mod leader;
 pub(crate) mod namesrv;
 mod old_clients;
 mod pipe;
+mod relay_error;
 pub(crate) mod remoting;
 mod routing;
 pub(crate) mod sends;
@@ -33,6 +34,7 @@ use tracing::warn;
 
 use self::directory::{Directory, FRESH_ROUTE_TTL, ROUTE_TTL};
 use self::pipe::{Pipe, tunnel};
+use self::relay_error::{RelayError, RelayFault};
 use super::accept::Accepted;
 use crate::tls::{Connector, Socket};
 
@@ -167,24 +169,29 @@ impl Forwarder {
     }
 
     /// Connects to the broker at the address `to`, which comes from the client.
-    async fn connect_registered(&self, to: &str, client: Client) -> Result<Socket, String> {
-        self.check_tls()?;
+    async fn connect_registered(&self, to: &str, client: Client) -> Result<Socket, RelayError> {
+        self.check_tls().map_err(|reason| RelayFault::NeedsTls.error(reason))?;
+        let unreachable = |reason: String| RelayFault::Unreachable.error(reason);
         let name = self.name();
         let lists = |brokers: Vec<BrokerData>| brokers.iter().any(|it| has_address(it, to));
         if !lists(self.brokers(ROUTE_TTL).await?) && !lists(self.brokers(FRESH_ROUTE_TTL).await?) {
-            return Err(format!("{name} rejected {to}: {NOT_REGISTERED}"));
+            return Err(format!("{name} rejected {to}: {NOT_REGISTERED}").into());
         }
-        let Some(Relay { command, allowed, .. }) = &self.relay else { return self.connect(to, client).await };
+        let Some(Relay { command, allowed, .. }) = &self.relay else {
+            return self.connect(to, client).await.map_err(unreachable);
+        };
         // Resolve the name only once, because a second lookup could return an address that is not allowed.
         let mut addresses: Vec<_> = tokio::net::lookup_host(to).await.into_iter().flatten().collect();
-        let first = addresses.first().ok_or_else(|| format!("{name} cannot resolve the broker address {to}"))?;
+        let first =
+            addresses.first().ok_or_else(|| unreachable(format!("{name} cannot resolve the broker address {to}")))?;
         let ip = first.ip().to_canonical();
         addresses.retain(|address| allowed.iter().any(|network| network.contains(address.ip().to_canonical())));
         if addresses.is_empty() {
-            return Err(format!("broker IP not allowed; start `skylark {command}` with --allow {ip} to reach {to}"));
+            let reason = format!("broker IP not allowed; start `skylark {command}` with --allow {ip} to reach {to}");
+            return Err(RelayFault::NotAllowed.error(reason));
         }
         let dialed = self.dial(to, &addresses[..], client).await;
-        dialed.map_err(|reason| format!("{reason}; check the broker's --advertise (brokerIP1)"))
+        dialed.map_err(|reason| unreachable(format!("{reason}; check the broker's --advertise (brokerIP1)")))
     }
 
     /// Connects to `target`. With TLS, the server's certificate must be valid for the host in `address`.
@@ -212,25 +219,28 @@ impl Forwarder {
     /// Connects a WebSocket to the broker that its URL names, or else to the first NameServer that accepts it.
     pub(crate) async fn relay(self: Arc<Self>, accepted: Accepted) {
         let client = accepted.source.client();
-        let mut server = Err(String::new());
+        let mut server = Err(String::new().into());
         match &accepted.to {
             _ if accepted.websocket.is_none() => return,
             Some(to) => server = Box::pin(self.connect_registered(to, client)).await,
             None => {
                 for namesrv in &self.directory.namesrvs {
                     if server.is_err() {
-                        server = self.connect(namesrv, client).await;
+                        server =
+                            self.connect(namesrv, client).await.map_err(|reason| RelayFault::Unreachable.error(reason));
                     }
                 }
             }
         }
         let server = match server {
             Ok(server) => server,
-            Err(reason) => return refuse(accepted, &reason).await,
+            Err(error) => return refuse(accepted, &error).await,
         };
-        let hint = self.relay.as_ref().filter(|relay| relay.tls.is_none()).map(|Relay { command, tls_flag, .. }| {
-            format!("the server closed without a response; if it requires TLS, start `skylark {command}` with {tls_flag}")
-        });
+        let hint =
+            self.relay.as_ref().filter(|relay| relay.tls.is_none()).map(|Relay { command, tls_flag, .. }| {
+                let remedy = format!("if it requires TLS, start `skylark {command}` with {tls_flag}");
+                RelayFault::NeedsTls.error(format!("the server closed without a response; {remedy}"))
+            });
         let mut pipe = Pipe::new(accepted.socket, accepted.websocket, accepted.bytes);
         pipe.confirm();
         tunnel(pipe, server, accepted.reservation, hint).await;
@@ -242,9 +252,9 @@ fn has_address(broker: &BrokerData, address: &str) -> bool {
 }
 
 /// Closes a WebSocket with the reason why it is not relayed.
-async fn refuse(accepted: Accepted, reason: &str) {
-    warn!(peer = %accepted.source.addrs.peer, "{reason}");
-    Pipe::new(accepted.socket, accepted.websocket, Vec::new()).close(Some(reason)).await;
+async fn refuse(accepted: Accepted, error: &RelayError) {
+    warn!(peer = %accepted.source.addrs.peer, "{}", error.message);
+    Pipe::new(accepted.socket, accepted.websocket, Vec::new()).close(Some(error)).await;
 }
 
 #[cfg(test)]

@@ -53,7 +53,7 @@ impl NamesrvRelay {
             Box::pin(Arc::clone(&self.forwarder).relay(accepted)).await;
         } else {
             let reason = "the relay to another process needs the playground token; connect to the broker, or use `skylark gateway --users`";
-            Box::pin(refuse(accepted, reason)).await;
+            Box::pin(refuse(accepted, &reason.to_owned().into())).await;
         }
     }
 }

@@ -16,6 +16,7 @@ use skylark_tools::net::ws::{self, CloseCode, WebSocket};
 use tokio::io::{AsyncRead as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf};
 use tokio::time::{Instant, Sleep, timeout};
 
+use super::relay_error::RelayError;
 use crate::server::budget::Reservation;
 use crate::server::conn::IDLE_TIMEOUT;
 use crate::tls::Socket;
@@ -118,10 +119,10 @@ impl Pipe {
     }
 
     /// Writes the remaining output and shuts the socket down. A WebSocket client also gets `error`.
-    pub(super) async fn close(&mut self, error: Option<&str>) {
+    pub(super) async fn close(&mut self, error: Option<&RelayError>) {
         if self.websocket.is_some() {
             self.output.extend(match (self.close_code(), error) {
-                (None, Some(error)) => ws::error_close_frame(error),
+                (None, Some(error)) => ws::error_close_frame(error.fault as u16, &error.message),
                 (code, _) => ws::close_frame(code.unwrap_or(CloseCode::Normal)),
             });
         }
@@ -146,7 +147,7 @@ pub(super) async fn tunnel(
     mut client: Pipe,
     server: Socket,
     mut reservation: Reservation,
-    silence_hint: Option<String>,
+    silence_hint: Option<RelayError>,
 ) {
     let mut server = Pipe::new(server, None, Vec::new());
     let mut is_remoting = false;
@@ -178,5 +179,5 @@ pub(super) async fn tunnel(
         tracing::debug!(%error, "tunnel closed");
     }
     client.send(&server.finish().await);
-    client.close(silence_hint.as_deref().filter(|_| reservation.is_unverified())).await;
+    client.close(silence_hint.as_ref().filter(|_| reservation.is_unverified())).await;
 }

@@ -203,7 +203,9 @@ impl ForwardedSession {
             self.namesrv = self.door.directory.namesrvs.iter().find(|namesrv| *namesrv == to).cloned();
             let server = match self.namesrv {
                 Some(_) => self.door.connect(to, self.client).await.map(|_| None),
-                None => Box::pin(self.door.connect_registered(to, self.client)).await.map(Some),
+                None => {
+                    Box::pin(self.door.connect_registered(to, self.client)).await.map(Some).map_err(|it| it.message)
+                }
             };
             let reply = server.as_ref().map_or_else(|reason| Reply::Refused(unavailable(reason)), |_| Reply::Done);
             self.pipe.send(&encode_reply(&call, &reply));

@@ -251,10 +251,9 @@ pub fn close_frame(code: CloseCode) -> Vec<u8> {
     encode_close(code.code(), "")
 }
 
-/// Returns a close frame with code 1011 (internal error) and a reason that the browser client can read. The reason is
-/// truncated to 123 bytes.
-pub fn error_close_frame(reason: &str) -> Vec<u8> {
-    encode_close(1011, &reason[..reason.floor_char_boundary(MAX_CONTROL_PAYLOAD - 2)])
+/// Returns a close frame with a reason that the browser client can read. The reason is truncated to 123 bytes.
+pub fn error_close_frame(code: u16, reason: &str) -> Vec<u8> {
+    encode_close(code, &reason[..reason.floor_char_boundary(MAX_CONTROL_PAYLOAD - 2)])
 }
 
 fn encode_close(code: u16, reason: &str) -> Vec<u8> {
@@ -328,7 +327,8 @@ mod tests {
         assert_eq!((received, pong), (payload, vec![0x8A, 0]));
 
         let mut client = WebSocket::client();
-        let mut wire = [message_header(2), b"ok".into(), vec![0x89, 1, 7], error_close_frame("no route")].concat();
+        let mut wire =
+            [message_header(2), b"ok".into(), vec![0x89, 1, 7], error_close_frame(1011, "no route")].concat();
         let len = client.decode(&mut wire);
         assert_eq!((&wire[..len], &*client.close_reason()), (&b"ok"[..], "no route"));
         let pong = client.take_control_frames();

@@ -161,7 +161,5 @@ function parseStatus(json: string): BridgeStatus {
 
 function describeTopic(topic: BridgedTopic): BridgedTopic {
   if (topic.error === undefined) return topic;
-  // A token function usually calls a backend, so it fails whenever the network is down.
-  const isOffline = topic.state === "paused" && topic.error.includes("the token provider");
-  return { ...topic, state: isOffline ? "offline" : topic.state, error: withTlsOptions(redact(topic.error)) };
+  return { ...topic, error: withTlsOptions(redact(topic.error)) };
 }

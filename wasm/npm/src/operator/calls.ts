@@ -11,7 +11,7 @@ import type { PartialResult, ServerFailure } from "./types.js";
 export interface CommandFailure {
   readonly failure?: string;
   readonly usage?: boolean;
-  readonly refusal?: { readonly code: number; readonly codeName: string };
+  readonly refusal?: { readonly code: number; readonly codeName: string; readonly reason?: string };
 }
 
 /** A broker whose address is known, so that an operation need not ask the NameServers. */
@@ -38,7 +38,7 @@ export interface Backend {
 
 export function throwIfFailed({ failure, usage, refusal }: CommandFailure): void {
   if (failure === undefined) return;
-  if (refusal !== undefined) throw new RefusedError(failure, refusal.code, refusal.codeName, false);
+  if (refusal !== undefined) throw new RefusedError(failure, refusal.code, refusal.codeName, false, refusal);
   throw usage === true ? new UsageError(failure) : new SkylarkError(failure, -1, "COMMAND_FAILED", false);
 }
 

@@ -364,8 +364,8 @@ function isFinalRefusal(error: unknown): boolean {
   return error instanceof RefusedError && !error.retryable;
 }
 
-function retryable({ message, code, codeName }: SkylarkError): RefusedError {
-  return new RefusedError(message, code, codeName, true);
+function retryable({ message, code, codeName, reason, storedOn }: SkylarkError): RefusedError {
+  return new RefusedError(message, code, codeName, true, { reason, storedOn });
 }
 
 /**

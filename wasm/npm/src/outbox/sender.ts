@@ -214,7 +214,7 @@ export class OutboxSender {
           this.#interrupted.add(message);
           return;
         }
-        const broker = unconfirmingBroker(outcome);
+        const broker = outcome.storedOn;
         if (broker !== undefined) {
           this.#host.onUnsent(outcome);
           if (!this.#resolveIfInDoubt(message, record)) this.#resendLater(message, broker);
@@ -386,9 +386,4 @@ export class OutboxSender {
     this.stop();
     this.#host.onStoreFailure(cause);
   }
-}
-
-/** Returns the broker's name if the error says that the broker has stored the message, but can still lose it. */
-function unconfirmingBroker({ message }: SkylarkError): string | undefined {
-  return /^broker '(.*?)' stored .* but can still lose it/.exec(message)?.[1];
 }

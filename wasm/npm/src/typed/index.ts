@@ -31,7 +31,7 @@ export function defineTopic<Input, Output>(name: string, schema: Schema<Input, O
       return conversion();
     } catch (error) {
       // A decoder that failed to download says nothing about the message.
-      if (error instanceof BodyError && /cannot load the \w+ decoder/.test(error.message)) throw error;
+      if (error instanceof BodyError && error.reason === "decoder_unavailable") throw error;
       throw new ValidationError(name, [{ message: `expected JSON: ${(error as Error).message}` }]);
     }
   };

@@ -11,21 +11,29 @@ export interface Credentials {
   readonly secretKey: string;
 }
 
-/** The remarks with which Skylark and Apache RocketMQ 4 and 5 refuse a request that has no valid signature. */
-const AUTHENTICATION_ERROR =
-  /username cannot be null|check signature failed|User:\S+ is (not found|disabled)|No accessKey is configured|No acl config for/i;
-/** Matches the relay's refusals that the operator resolves with a flag. */
-const MISSING_FLAG = /start `(skylark \w+)` with (--allow [\da-f.:]+|--(?:relay-)?tls)/;
-const HANDSHAKE_TIMEOUT_MS = 10_000;
-
-export function isAuthenticationError(error: unknown): boolean {
-  return AUTHENTICATION_ERROR.test(String(error));
+/** The command that serves the page, and the flag that it needs to reach a broker. */
+export interface MissingFlag {
+  readonly command: string;
+  readonly flag: string;
 }
 
-/** Returns the command and the flag that a refusal of the relay names, or null for any other error. */
-export function missingFlag(reason: string): { readonly command: string; readonly flag: string } | null {
-  const [, command, flag] = MISSING_FLAG.exec(reason) ?? [];
-  return command && flag ? { command, flag } : null;
+/** The reasons with which a server refuses a request that has no valid signature. */
+const AUTHENTICATION_REASONS: readonly unknown[] = [
+  "no_credentials",
+  "unknown_user",
+  "disabled_user",
+  "bad_signature",
+  "awaiting_users",
+];
+/** The relay's close codes, as in native/src/server/forward/relay_error.rs. */
+const NOT_ALLOWED = 4001;
+const NEEDS_TLS = 4002;
+const UNREACHABLE = 4003;
+const HANDSHAKE_TIMEOUT_MS = 10_000;
+
+/** Accepts an error, or anything else with a `reason`, such as a problem or a broker's reading. */
+export function isAuthenticationError(error: unknown): boolean {
+  return AUTHENTICATION_REASONS.includes((error as { readonly reason?: unknown } | null | undefined)?.reason);
 }
 
 /** The way to a cluster for one token and one user. */
@@ -38,8 +46,8 @@ export class ServerAccess {
   readonly #direct = new Set<string>();
   /** The failing brokers that refused a direct connection too. Each attempt logs an error in the browser. */
   readonly #notDirect = new Set<string>();
-  /** The reason with which the relay last closed a connection, by broker address. The key "" is the NameServer. */
-  readonly #closeReasons = new Map<string, string>();
+  /** The event with which the relay last closed a connection, by broker address. The key "" is the NameServer. */
+  readonly #closes = new Map<string, CloseEvent>();
 
   constructor(host: Host, token: string | null, credentials: Credentials | null) {
     this.host = host;
@@ -52,7 +60,7 @@ export class ServerAccess {
   options(isDirect = (address: string): boolean => this.#isDirect(address)): ConnectOptions {
     const resolve = (address: string): string =>
       isDirect(address) ? this.#socketUrl(`${address}/`) : this.#socketUrl(location.host + basePath, address);
-    return { ...this.#credentials, resolve, WebSocket: relayAwareSocket(this.host, this.#closeReasons) };
+    return { ...this.#credentials, resolve, WebSocket: relayAwareSocket(this.host, this.#closes) };
   }
 
   /** Returns the relay's reason for closing the last connection to a broker, or to the NameServer by default. */
@@ -60,7 +68,17 @@ export class ServerAccess {
     if (address !== "" && this.token === null && this.#isDirect(address)) {
       return `${address} is unreachable from this browser, or refuses this page; start the broker with --origin ${location.origin}, or serve the console with skylark gateway --users`;
     }
-    return this.#closeReasons.get(address) ?? "";
+    return this.#closes.get(address)?.reason ?? "";
+  }
+
+  /** Returns the flag without which the relay refuses a broker, or null if it needs none. */
+  missingFlag(address: string): MissingFlag | null {
+    const close = this.#closes.get(address);
+    if (this.#isDirect(address) || (close?.code !== NOT_ALLOWED && close?.code !== NEEDS_TLS)) return null;
+    // With these codes, the reason quotes the command and the flag.
+    const command = /skylark \w+/.exec(close.reason)?.[0];
+    const flag = /--allow \S+|--[\w-]+/.exec(close.reason)?.[0];
+    return command && flag ? { command, flag } : null;
   }
 
   /** Returns whether the server accepts a WebSocket with this token. A browser does not reveal why a handshake failed. */
@@ -100,8 +118,7 @@ export class ServerAccess {
   async #reroute(address: string, error: unknown): Promise<boolean> {
     if (this.host.kind === "gateway" || this.token === null || this.#notDirect.has(address)) return false;
     if (this.#direct.has(address)) return error instanceof ConnectionError && this.#direct.delete(address);
-    const reason = this.closeReason(address);
-    const isRelayAtFault = missingFlag(reason) !== null || /^the relay (cannot|timed out)/.test(reason);
+    const isRelayAtFault = [NOT_ALLOWED, NEEDS_TLS, UNREACHABLE].includes(this.#closes.get(address)?.code ?? 0);
     if (!isRelayAtFault && !(isAuthenticationError(error) && this.#credentials === null)) return false;
     let probe: Client | undefined;
     try {
@@ -138,7 +155,7 @@ export class ServerAccess {
  * Returns a WebSocket class that reports a relayed connection as open only when the relay has reached its target, which
  * the relay confirms with an empty message. The client then includes the reason for a refusal in its errors.
  */
-function relayAwareSocket(host: Host, closeReasons: Map<string, string>): new (url: string) => WebSocket {
+function relayAwareSocket(host: Host, closes: Map<string, CloseEvent>): new (url: string) => WebSocket {
   return class extends WebSocket {
     constructor(url: string) {
       super(url);
@@ -146,7 +163,7 @@ function relayAwareSocket(host: Host, closeReasons: Map<string, string>): new (u
       if (to === "" && host.kind !== "gateway") return;
       this.addEventListener("open", (event) => event.stopImmediatePropagation(), { once: true });
       this.addEventListener("message", () => this.dispatchEvent(new Event("open")), { once: true });
-      this.addEventListener("close", ({ reason }) => closeReasons.set(to, reason));
+      this.addEventListener("close", (event) => closes.set(to, event));
     }
   };
 }

@@ -11,6 +11,8 @@ export interface Reading {
   /** The broker's runtime statistics, or null if the request failed. */
   readonly info: Readonly<Record<string, string>> | null;
   readonly error: string;
+  /** The typed cause of `error`. */
+  readonly reason?: string | undefined;
   /** When a broker that had answered this page stopped responding, in Unix ms. */
   readonly silentSince?: number | undefined;
   /** Null for a broker that does not report it, such as Apache's. */
@@ -34,6 +36,8 @@ export interface BrokerNode {
    */
   readonly state: "up" | "down" | "unreachable";
   readonly error: string;
+  /** The typed cause of `error`. */
+  readonly reason?: string | undefined;
   readonly downSince: number | null;
   /** The number of log bytes by which a replica trails its master or leader. */
   readonly lagBytes: number | null;
@@ -96,7 +100,7 @@ function replicaSet(
   const unknown = { name, nodeId: null, error: "", downSince: null, lagBytes: null, diskUsed: null, info: null };
 
   let nodes: BrokerNode[] = [
-    ...readings.map(({ id, address, info, error, silentSince, replication }): BrokerNode => {
+    ...readings.map(({ id, address, info, error, reason, silentSince, replication }): BrokerNode => {
       const end = infoNumber(info, "commitLogMaxOffset");
       return {
         ...unknown,
@@ -104,6 +108,7 @@ function replicaSet(
         address,
         info,
         error,
+        ...(reason && { reason }),
         nodeId: replication?.nodeId ?? null,
         role: id === 0 ? "master" : "slave",
         state: info !== null ? "up" : silentSince === undefined ? "unreachable" : "down",

@@ -2,8 +2,7 @@
 
 import { type BrokerRef, type Client, RefusedError } from "skylark-mq";
 import type { Commands, DeadLetterCounts, DiagnosedGroup, PartialResult } from "skylark-mq/admin";
-import { missingFlag } from "../connection/server.ts";
-import { describe, describeFailures } from "../session.ts";
+import { describe, describeFailures, reasonOf, type Session } from "../session.ts";
 import { isSystemTopic } from "../system-topics.ts";
 import { infoNumber, type Reading } from "./brokers.ts";
 import { type ClusterEvent, mergeEvents } from "./events.ts";
@@ -64,6 +63,11 @@ export class Collector {
   #readings: readonly Reading[] = [];
   #nextTopic = 0;
   #clockOffset = 0;
+  readonly #session: Pick<Session, "missingFlag">;
+
+  constructor(session: Pick<Session, "missingFlag">) {
+    this.#session = session;
+  }
 
   /** Returns the time on the brokers' clock, which samples and events use. */
   now(): number {
@@ -197,12 +201,13 @@ export class Collector {
       info = await Promise.race([client.admin.brokerInfo(address), unregistered]);
       this.#answered.set(address, undefined);
     } catch (failure) {
-      const error = describe(failure);
+      const problem = { error: describe(failure), reason: reasonOf(failure) };
       // A refusal by the broker or by the relay does not mean that the broker has stopped.
-      const hasStopped = this.#answered.has(address) && !(failure instanceof RefusedError || missingFlag(error));
+      const isRefused = failure instanceof RefusedError || this.#session.missingFlag(address) !== null;
+      const hasStopped = this.#answered.has(address) && !isRefused;
       const silentSince = hasStopped ? (this.#answered.get(address) ?? sentAt) : undefined;
       if (hasStopped) this.#answered.set(address, silentSince);
-      return { reading: { ...broker, info: null, error, silentSince, replication: null }, report: null };
+      return { reading: { ...broker, ...problem, info: null, silentSince, replication: null }, report: null };
     }
     let report: BrokerHistory | null = null;
     const reportedAt = this.#reportedAt.get(address);

@@ -5,7 +5,7 @@ import type { DiagnosedGroup, PartialResult, Problem } from "skylark-mq/admin";
 import { type Accessor, createEffect, createMemo, createSignal, on, onCleanup } from "solid-js";
 import { isAuthenticationError } from "../connection/server.ts";
 import { repeat } from "../poll.ts";
-import { describe, describeFailures, type Session } from "../session.ts";
+import { describe, describeFailures, reasonOf, type Session } from "../session.ts";
 import { mergeBridges, worstTopic } from "./bridges.ts";
 import { type BrokerNode, type ReplicaSet, replicaSets, unresponsiveSince } from "./brokers.ts";
 import { type BrokerState, Collector, type GroupState } from "./collector.ts";
@@ -97,12 +97,12 @@ const DISMISSED_KEY = "skylark.dismissedBrokers";
 const MAX_DISMISSED = 100;
 
 /** Returns the issue for something that this page cannot read. */
-function unreadable(kind: string, message: string): Problem {
-  return { status: "unknown", severity: "warning", kind, subject: "", message, remedy: "" };
+function unreadable(kind: string, message: string, reason?: string): Problem {
+  return { status: "unknown", severity: "warning", kind, subject: "", message, remedy: "", ...(reason && { reason }) };
 }
 
 export function createMonitor(session: Session): Monitor {
-  const collector = createMemo(on(session.choice, () => new Collector()));
+  const collector = createMemo(on(session.choice, () => new Collector(session)));
   const [brokerState, setBrokerState] = createSignal<BrokerState | null>(null);
   const [groupState, setGroupState] = createSignal<GroupState | null>(null);
   const [groupsError, setGroupsError] = createSignal("");
@@ -183,7 +183,7 @@ export function createMonitor(session: Session): Monitor {
           const { problems, notes } = await operator.diagnose({ signal, expect: departed() });
           if (!signal.aborted) setFindings([...problems, ...notes]);
         } catch (error) {
-          if (!signal.aborted) setFindings([unreadable("unchecked", describe(error))]);
+          if (!signal.aborted) setFindings([unreadable("unchecked", describe(error), reasonOf(error))]);
         }
       };
       const diagnosisInterval = (): number => {

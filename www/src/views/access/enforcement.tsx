@@ -1,16 +1,16 @@
 // Notices that explain when brokers do not enforce or do not store users and permissions.
 
+import { RefusedError } from "skylark-mq";
 import { type JSX, Show } from "solid-js";
 import { useCluster } from "../../data/context.ts";
 import { poll } from "../../data/poll.ts";
+import { describe } from "../../data/session.ts";
 import { sentences } from "../../i18n/strings.ts";
 import { CodeBlock } from "../../ui/copy.tsx";
 import { ErrorNotice, Notice, UserText } from "../../ui/display.tsx";
 import { s } from "./strings.ts";
 
 const POLL_MS = 30_000;
-/** Apache RocketMQ 5.5.0 logs that a metadata provider is missing, but responds with a generic error. */
-const NO_PROVIDER = /AUTH_LIST_(USER|ACL): .*(system error occurred|Metadata(Provider|Manager))/i;
 const SETTINGS = `authenticationEnabled=true
 authorizationEnabled=true
 initAuthenticationUser={"username":"admin","password":"SECRET"}
@@ -59,16 +59,22 @@ export function Enforcement(): JSX.Element {
   );
 }
 
+/** Apache RocketMQ 5.5.0 logs that a metadata provider is missing, but responds with a generic error. */
+function lacksUserStore(error: unknown): boolean {
+  if (!(error instanceof RefusedError)) return false;
+  return error.reason === undefined ? error.codeName === "SYSTEM_ERROR" : error.reason === "no_user_store";
+}
+
 /** Shows why the users could not be read. Apache's broker has no user store unless its configuration names one. */
-export function UsersError(props: { readonly error: string }): JSX.Element {
+export function UsersError(props: { readonly error: unknown }): JSX.Element {
   return (
-    <Show when={NO_PROVIDER.test(props.error)} fallback={<ErrorNotice error={props.error} />}>
+    <Show when={lacksUserStore(props.error)} fallback={<ErrorNotice error={describe(props.error)} />}>
       <Notice tone="warn" title={s().noProvider} testid="no-provider">
         {s().noProviderText}
         <CodeBlock text={APACHE_PROVIDERS} />
         <details class="access-how">
           <summary>{s().brokerResponse}</summary>
-          <UserText text={props.error} />
+          <UserText text={describe(props.error)} />
         </details>
       </Notice>
     </Show>

@@ -33,7 +33,7 @@ export default function Access(): JSX.Element {
   // The list and the user's view share these elements, so that moving between them does not repeat the requests.
   const notices = (
     <>
-      <UsersError error={users.error()} />
+      <UsersError error={users.failure()} />
       <PartialNotice result={users.value()} />
       <Show when={users.value() !== null}>
         <Enforcement />

@@ -1,7 +1,7 @@
 // Explains why the page cannot use brokers that are registered, and how to fix that.
 
 import { createEffect, createMemo, createSignal, Index, type JSX, on, Show } from "solid-js";
-import { isAuthenticationError, missingFlag } from "../../data/connection/server.ts";
+import { isAuthenticationError, type MissingFlag } from "../../data/connection/server.ts";
 import { useCluster } from "../../data/context.ts";
 import { type BrokerNode, unresponsiveSince } from "../../data/monitor/brokers.ts";
 import { f } from "../../i18n/index.ts";
@@ -19,9 +19,9 @@ export default function BrokerNotices(): JSX.Element {
   const { session, monitor } = useCluster();
   const failing = createMemo(() => monitor.nodes().filter(({ error }) => error !== ""));
   const stopped = (): readonly BrokerNode[] => failing().filter(unresponsiveSince);
-  const refusing = (): readonly BrokerNode[] => failing().filter(({ error }) => isAuthenticationError(error));
+  const refusing = (): readonly BrokerNode[] => failing().filter(isAuthenticationError);
   const unreachable = (): readonly BrokerNode[] =>
-    failing().filter(({ state, error }) => state === "unreachable" && !isAuthenticationError(error));
+    failing().filter((node) => node.state === "unreachable" && !isAuthenticationError(node));
   // A broker that registers after the page has connected may need another route.
   const addresses = createMemo(() =>
     failing()
@@ -90,13 +90,12 @@ function UnreachableNotice(props: { readonly nodes: readonly BrokerNode[] }): JS
     const rest = props.nodes.length - listed.length;
     return rest > 0 ? [...listed, s().more(rest)] : listed;
   };
-  const reasons = createMemo(() => props.nodes.map(({ address, error }) => session.closeReason(address) || error));
-  const fixes = (): readonly { command: string; flag: string }[] =>
-    reasons().flatMap((reason) => missingFlag(reason) ?? []);
+  const fixes = (): readonly MissingFlag[] => props.nodes.flatMap(({ address }) => session.missingFlag(address) ?? []);
   const flags = (): string => [...new Set(fixes().map(({ flag }) => flag))].join(" ");
   const others = (): readonly string[] =>
-    reasons()
-      .filter((reason) => !missingFlag(reason))
+    props.nodes
+      .filter(({ address }) => !session.missingFlag(address))
+      .map(({ address, error }) => session.closeReason(address) || error)
       .slice(0, MAX_LISTED);
   return (
     <Notice tone="warn" title={s().unreachableTitle(names())} testid="unreachable">

@@ -115,7 +115,7 @@ function describeServerIssue(issue: Problem, monitor: Monitor, session: Session)
       return { title: words.unreachable(name), text: [session.closeReason(subject) || issue.message] };
     }
     case "unchecked":
-      return isAuthenticationError(issue.message) ? { text: [words.signIn] } : undefined;
+      return isAuthenticationError(issue) ? { text: [words.signIn] } : undefined;
     case "disk-full":
     case "disk-nearly-full":
       return { title: words.disk(name, f().percent(node?.diskUsed ?? null)), to: brokerRoute(subject) };
