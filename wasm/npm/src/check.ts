@@ -12,7 +12,7 @@ export function text(value: unknown, field: string): string {
 
 /** A whole number from 0 on. */
 export function whole(value: unknown, field: string): number {
-  const number = typeof value === "object" ? NaN : Number(value);
+  const number = typeof value === "object" || typeof value === "boolean" || value === "" ? NaN : Number(value);
   if (Number.isInteger(number) && number >= 0 && number < 2 ** 31) return number;
   throw new UsageError(`invalid ${field}: expected an integer from 0 to 2^31 - 1, got ${typeof value === "number" ? value : kindOf(value)}`);
 }

@@ -72,6 +72,10 @@ test("what was sent one way just before a client closes arrives", async () => {
   assert.equal(new Set(messages.map((message) => message.text())).size, 32);
 });
 
+test("a boolean or an empty string is not a number", () => {
+  for (const compress of [false, true, ""]) assert.throws(() => client.producer({ compress }), /invalid compress: expected an integer/);
+});
+
 test("a buffer that is used again does not change what was sent", async () => {
   const producer = client.producer({ compress: 100 });
   const body = new Uint8Array(10);
