@@ -4,6 +4,7 @@
 //! commands, progress output), `tools` (other programs), `toolchain` (the wasm32 compiler) and `node` (npm packages).
 //! Tasks write their output under `target/`, except `play`, whose broker stores messages in `./data`, and `install`.
 
+mod admin_layers;
 mod audit;
 mod bench;
 mod build_web;

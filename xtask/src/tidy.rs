@@ -1,12 +1,14 @@
 //! `cargo xtask tidy`: checks the project conventions that can be checked automatically.
 //!
 //! Each rule is a function from a file's path and text to a list of violations, so it can be unit tested. Larger checks
-//! have their own modules: `client_exports`, `floors`, `guarantees`, `import_cycles`, `links`, `lint`, `readme`,
-//! `terminology` and `tuples`. Tidy reads all files that git tracks or would add. CONTRIBUTING.md and ARCHITECTURE.md explain the
+//! have their own modules: `admin_layers`, `client_exports`, `floors`, `guarantees`, `import_cycles`, `links`, `lint`,
+//! `readme`, `terminology` and `tuples`. Tidy reads all files that git tracks or would add. CONTRIBUTING.md and ARCHITECTURE.md explain the
 //! rules. Formatting and lints are left to rustfmt, Clippy and Biome.
 
 use crate::project::{Project, stdout_of};
-use crate::{client_exports, floors, guarantees, import_cycles, links, lint, readme, terminology, tuples};
+use crate::{
+    admin_layers, client_exports, floors, guarantees, import_cycles, links, lint, readme, terminology, tuples,
+};
 use anyhow::{Context, Result, bail};
 use std::fs;
 
@@ -62,6 +64,7 @@ pub(crate) fn check(project: &Project) -> Result<()> {
     violations.extend(client_exports::check(&files));
     violations.extend(import_cycles::check(&files));
     violations.extend(floors::check(&files));
+    violations.extend(admin_layers::check(&files));
     violations.extend(links::check(&files, &paths));
     violations.extend(readme::check(&files));
     violations.extend(lint::check_exemptions(&files));

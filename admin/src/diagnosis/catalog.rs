@@ -11,7 +11,7 @@ use skylark_core::wire::reason::Reason;
 use super::differences::{CHANGE_DELAY, servers_by_cluster};
 use super::survey::{Namesrv, ReplicaSet};
 use super::{Health, Problem, abbreviate};
-use crate::catalog::prevailing;
+use crate::discovery::catalog::prevailing;
 use crate::operator::{CatalogCopy, Difference, Server, ServerRole, join_all};
 use crate::{CatalogView, Invocation};
 

@@ -6,6 +6,7 @@
 //! Invariant: a survey changes nothing. In particular, it never asks for one consumer group's settings, because a broker
 //! creates a missing group for that request.
 
+mod activity;
 pub mod bridges;
 mod catalog;
 pub mod certificates;

@@ -22,8 +22,8 @@ use super::groups::{self, GroupSurvey};
 use super::probe::ProbeFailure;
 use crate::Invocation;
 use crate::discovery::Departed;
+use crate::discovery::reads::route_request;
 use crate::operator::{Comparison, EdgeState, join_all};
-use crate::reads::route_request;
 
 /// Time for a registration that is in progress to reach every NameServer.
 const REGISTRATION_DELAY: Duration = Duration::from_millis(500);

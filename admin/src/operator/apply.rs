@@ -10,8 +10,8 @@ use skylark_core::wire::sign::Credentials;
 
 use super::definitions::{Definitions, GroupDefinition, Policy, TopicDefinition, UserDefinition};
 use super::{
-    Cluster, Failure, GroupChange, PermissionChange, Result, TopicChange, User, changed_attributes,
-    retains_dead_letters,
+    Cluster, Failure, GroupChange, PermissionChange, Result, TopicChange, User, UserChange, UserSettings,
+    changed_attributes, retains_dead_letters,
 };
 use crate::transport::Isolated;
 use crate::{CommandError, send_request};
@@ -19,7 +19,7 @@ use crate::{CommandError, send_request};
 impl Cluster {
     /// Applies `definitions`, and returns one line per change. A new user without a password gets `random_password`.
     /// Stops at the first error, which lists the changes so far.
-    pub async fn apply(&mut self, definitions: &Definitions, random_password: &str) -> Result<Vec<String>> {
+    pub async fn apply(&self, definitions: &Definitions, random_password: &str) -> Result<Vec<String>> {
         let mut changes = Vec::new();
         match self.apply_each(definitions, random_password, &mut changes).await {
             Ok(()) => Ok(changes),
@@ -28,7 +28,7 @@ impl Cluster {
         }
     }
 
-    async fn apply_each(&mut self, all: &Definitions, random_password: &str, changes: &mut Vec<String>) -> Result<()> {
+    async fn apply_each(&self, all: &Definitions, random_password: &str, changes: &mut Vec<String>) -> Result<()> {
         // A broker that is down may have a topic that looks new.
         self.require_absent().await;
         self.check_failures()?;
@@ -98,25 +98,23 @@ impl Cluster {
         Ok(describe("group", name, updates.iter().all(|update| update.before.is_none()), &brokers))
     }
 
-    async fn apply_user(
-        &mut self,
-        user: &UserDefinition,
-        random_password: &str,
-        changes: &mut Vec<String>,
-    ) -> Result<()> {
+    async fn apply_user(&self, user: &UserDefinition, random_password: &str, changes: &mut Vec<String>) -> Result<()> {
         let name = &*user.name;
         let password = user.password.as_deref().unwrap_or(random_password);
+        let settings = UserSettings { password: Some(password), ..UserSettings::default() };
         let variants = self.users(Some(name)).await;
         self.check_failures()?;
         if variants.is_empty() {
-            self.send_user("createUser", name, password, None).await?;
+            self.cmd.change_user(name, UserChange::Create(settings)).await?;
             changes.push(format!("created user {name}"));
             return self.apply_policies(user, &variants, changes).await;
         }
         // Without a catalog, a new broker starts without the cluster's users.
-        for broker in self.brokers.clone() {
+        for broker in &self.brokers {
             if variants.iter().all(|(_, brokers)| !brokers.contains(&broker.name)) {
-                self.send_user("createUser", name, password, Some(&broker.address)).await?;
+                let mut cmd = self.cmd.without_notes();
+                cmd.flags.insert("brokerAddr".into(), broker.address.clone());
+                cmd.change_user(name, UserChange::Create(settings)).await?;
                 changes.push(format!("created user {name} on {}", broker.name));
             }
         }
@@ -124,7 +122,7 @@ impl Cluster {
         if user.password.is_some() {
             // A connection that needs no credentials accepts any signature, so the update cannot depend on this check.
             let is_new = self.is_password_refused(name, password).await?;
-            self.send_user("updateUser", name, password, None).await?;
+            self.cmd.change_user(name, UserChange::Update(settings)).await?;
             changes.extend(is_new.then(|| format!("changed the password of user {name}")));
         }
         Ok(())
@@ -157,17 +155,6 @@ impl Cluster {
             }
         }
         Ok(())
-    }
-
-    /// Runs `createUser` or `updateUser` on the server at `address`, or else on all servers.
-    async fn send_user(&mut self, command: &str, name: &str, password: &str, address: Option<&str>) -> Result<()> {
-        let original = self.cmd.flags.clone();
-        let flags =
-            [("username", name), ("password", password)].into_iter().chain(address.map(|it| ("brokerAddr", it)));
-        self.cmd.flags.extend(flags.map(|(flag, value)| (flag.into(), value.into())));
-        let result = self.cmd.change_user(command).await;
-        self.cmd.flags = original;
-        result.map(drop)
     }
 
     /// Returns whether any broker refuses a signature with `password`. Servers never reveal a password.

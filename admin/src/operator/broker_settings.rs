@@ -4,8 +4,8 @@ use skylark_core::wire::request::{Admin, Body, Request};
 
 use super::{Cluster, Result};
 use crate::Invocation;
-use crate::cluster::properties;
-use crate::fan_out::{FanOut, Scope};
+use crate::discovery::fan_out::{FanOut, Scope};
+use crate::discovery::reads::properties;
 
 #[derive(Clone, Debug)]
 pub struct BrokerSetting {

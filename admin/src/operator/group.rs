@@ -13,7 +13,7 @@ use skylark_core::wire::request::{Admin, Group, Lite, QueueRef, Request};
 
 use super::{Broker, Cluster, DLQ_PREFIX, RETRY_PREFIX, Result, join_all};
 use crate::CommandError;
-use crate::groups::{connections, members, subscription_conflict};
+use crate::discovery::reads::{connections, members, subscription_conflict};
 
 /// The number of groups that are read concurrently.
 const CONCURRENT_GROUPS: usize = 16;

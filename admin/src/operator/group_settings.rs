@@ -8,7 +8,6 @@ use skylark_core::wire::request::{Body, Group, Request};
 
 use super::catalog::CATALOG;
 use super::{Broker, Cluster, Result, changed_attributes, merge_attributes};
-use crate::signed_attributes;
 
 /// The settings to change. `None` keeps a setting, or gives a new group the default.
 #[derive(Clone, Debug, Default)]
@@ -51,6 +50,14 @@ pub struct GroupUpdate {
     /// `None` if the broker does not have the group yet.
     pub before: Option<GroupConfig>,
     pub after: GroupConfig,
+}
+
+/// Converts attribute changes to the form of a consumer group request: `+name` sets one, and `-name` removes it.
+pub(crate) fn signed_attributes(mut attributes: Vec<(String, String)>) -> Vec<(String, String)> {
+    for (name, value) in &mut attributes {
+        name.insert(0, if value.is_empty() { '-' } else { '+' });
+    }
+    attributes
 }
 
 impl Cluster {

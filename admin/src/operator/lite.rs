@@ -35,7 +35,7 @@ impl Cluster {
             (None, Some(home)) => {
                 CommandError::Failed(format!("broker {home} holds the lite topics, and is down or in another cluster"))
             }
-            (None, None) => crate::no_brokers(None),
+            (None, None) => crate::discovery::no_brokers(None),
         })
     }
 

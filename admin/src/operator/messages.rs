@@ -8,7 +8,7 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Boundary, QueryMessage, QueueRef, Request};
 
 use super::{Broker, Cluster, Result};
-use crate::reads::pull_request;
+use crate::discovery::reads::pull_request;
 
 /// The maximum number of messages in one pull.
 const PAGE_SIZE: i64 = 256;

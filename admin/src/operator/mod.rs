@@ -5,7 +5,6 @@
 //!
 //! Invariant: every server that is missing from a result is listed in [`Cluster::failures`].
 
-mod activity;
 mod apply;
 mod broker_settings;
 mod catalog;
@@ -21,6 +20,7 @@ mod locate;
 mod messages;
 mod move_keys;
 mod outcomes;
+mod remedies;
 mod replace;
 mod resend;
 mod resend_bridged;
@@ -31,6 +31,7 @@ mod storage;
 pub(crate) mod topic;
 mod unique_keys;
 mod user;
+mod user_change;
 
 use std::cell::RefCell;
 
@@ -44,10 +45,10 @@ pub use skylark_core::wire::names::{ONE_OFF_GROUP_PREFIX, RESEND_LOG, is_system_
 use skylark_core::wire::request::{Admin, Namesrv, Request};
 
 use crate::Result;
-use crate::discovery::Registry;
-pub use crate::reads::parse_records;
-use crate::reads::route_request;
-use crate::{AdminResponse, CommandError, Invocation, no_brokers};
+pub use crate::discovery::reads::parse_records;
+use crate::discovery::reads::route_request;
+use crate::discovery::{Registry, no_brokers};
+use crate::{AdminResponse, CommandError, Invocation};
 pub use broker_settings::BrokerSetting;
 pub use catalog::CatalogCopy;
 pub use dead_letters::{DeadLetter, DeadLetterFilter, DeadLetterQueue, Selection, decoded_body, original_topic};
@@ -56,6 +57,7 @@ pub use differences::{Comparison, Difference, ObjectKind};
 pub use drain::{Drain, DrainHost, DrainReport, READER_GRACE_MS};
 pub use edges::EdgeState;
 pub use group::{GroupState, Member, QueueLag, QueueReset, ResetPlan};
+pub(crate) use group_settings::signed_attributes;
 pub use group_settings::{GroupChange, GroupUpdate};
 pub use locate::{DeferredMessage, MessageCopy};
 pub use move_keys::{KeyMove, has_paused_keys};
@@ -68,6 +70,7 @@ pub use shortening::Shortening;
 pub use storage::{MessageStorage, QueueEntry};
 pub use topic::{TopicChange, TopicState, TopicUpdate, is_system_topic};
 pub use user::{Permission, PermissionChange, User, normalize_resource};
+pub use user_change::{UserChange, UserSettings};
 
 pub const DLQ_PREFIX: &str = "%DLQ%";
 
@@ -234,7 +237,7 @@ impl Cluster {
     }
 
     /// Runs `operation` concurrently on each broker that has not failed, and returns the successful results.
-    async fn on_each<T>(&self, operation: impl AsyncFn(&Broker) -> Result<T>) -> Vec<(&Broker, T)> {
+    pub(crate) async fn on_each<T>(&self, operation: impl AsyncFn(&Broker) -> Result<T>) -> Vec<(&Broker, T)> {
         let brokers = self.brokers();
         let results = join_all(brokers.iter().map(|broker| operation(broker))).await;
         let results = brokers.into_iter().zip(results);

@@ -23,7 +23,7 @@ use skylark_core::wire::types::TopicConfig;
 use super::{Broker, Cluster, DrainHost, Result, TopicHistory, is_system_topic};
 use crate::CommandError;
 use crate::discovery::Departed;
-use crate::reads::route_request;
+use crate::discovery::reads::route_request;
 
 /// The planned retirement of a broker.
 #[derive(Clone, Debug, Default)]

@@ -23,7 +23,7 @@ use skylark_core::wire::request::{Body, Group, QueueRef, Request};
 use super::resend_bridged::incomplete_error;
 use super::{Broker, Cluster, DeadLetter, DeadLetterQueue, RETRY_PREFIX, Result, Selection};
 use crate::CommandError;
-use crate::groups::connections;
+use crate::discovery::reads::connections;
 
 /// The maximum number of resent messages that are not yet in the resend log.
 const CHECKPOINT_INTERVAL: u64 = 100;

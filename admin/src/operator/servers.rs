@@ -6,8 +6,8 @@ use skylark_core::wire::request::{Admin, Namesrv, Request};
 use super::user::{add_variants, read_users};
 use super::{Cluster, Result, User, join_all};
 use crate::Invocation;
-use crate::cluster::properties;
 use crate::discovery::is_raft_node;
+use crate::discovery::reads::properties;
 
 #[derive(Clone, Debug)]
 pub struct Server {

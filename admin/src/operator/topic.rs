@@ -359,7 +359,7 @@ impl Cluster {
     /// Returns the part of a topic's configuration that its route reveals, for a user who may create the topic but not
     /// read its configuration.
     async fn routed_config(&self, broker: &Broker, topic: &str) -> Option<TopicConfig> {
-        let response = self.cmd.request_namesrv(&crate::reads::route_request(topic)).await;
+        let response = self.cmd.request_namesrv(&crate::discovery::reads::route_request(topic)).await;
         if matches!(response, Err(CommandError::Refused(Code::TOPIC_NOT_EXIST, ..))) {
             return None;
         }

@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 use skylark_core::sorted::sort;
 use skylark_core::wire::request::{Auth, Body, Request};
 
+use super::user_change::cluster_with_user;
 use super::{Cluster, Result};
-use crate::fan_out::{FanOut, Scope, Target};
-use crate::users::{change_servers, cluster_with_user};
+use crate::discovery::fan_out::{FanOut, Scope, Target};
 use crate::{AdminResponse, CommandError, Invocation};
 
 /// The actions that `All` stands for.
@@ -179,11 +179,6 @@ impl Cluster {
 }
 
 impl Invocation {
-    /// Runs `createUser`, `updateUser` or `deleteUser`, and returns the names of the servers that have the change.
-    pub async fn change_user(&self, command: &str) -> Result<Vec<String>> {
-        change_servers(self, command).await
-    }
-
     /// Returns whether any server has the user, such as a slave or a NameServer that has missed its deletion.
     pub async fn has_user(&self, name: &str) -> Result<bool> {
         let mut fan_out = FanOut::to_brokers(self).await?;

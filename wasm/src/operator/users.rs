@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use skylark_admin::Invocation;
-use skylark_admin::operator::{Cluster, Permission, PermissionChange, User};
+use skylark_admin::operator::{Cluster, Permission, PermissionChange, User, UserChange, UserSettings};
 
 use super::json::{Args, object};
 use super::{Result, finish};
@@ -32,16 +32,21 @@ pub(super) async fn list(cluster: &Cluster) -> Value {
 /// Runs `createUser`, `updateUser`, `deleteUser`, `disconnectUser`, `grant` or `revoke`.
 pub(super) async fn change(operation: &str, args: Args<'_>, invocation: &dyn Fn() -> Invocation) -> Result<Value> {
     let user = args.text("username");
-    let mut cmd = invocation();
-    let is_demotion = args.text("userType") == "Normal" || args.text("userStatus") == "disable";
-    if operation == "deleteUser" || (operation == "updateUser" && is_demotion) {
-        Cluster::discover(invocation(), &[], None).await?.refuse_lockout(user).await?;
-    }
-    let servers = if operation.ends_with("User") {
-        for flag in ["username", "password", "userType", "userStatus", "subject"] {
-            cmd.flags.extend(args.0[flag].as_str().map(|value| (flag.into(), value.into())));
+    let cmd = invocation();
+    let text = |key| args.0[key].as_str();
+    let settings = UserSettings { password: text("password"), kind: text("userType"), status: text("userStatus") };
+    let change = match operation {
+        "createUser" => Some(UserChange::Create(settings)),
+        "updateUser" => Some(UserChange::Update(settings)),
+        "deleteUser" => Some(UserChange::Delete),
+        "disconnectUser" => Some(UserChange::Disconnect(args.text("subject"))),
+        _ => None,
+    };
+    let servers = if let Some(change) = change {
+        if change.can_lock_out() {
+            Cluster::discover(invocation(), &[], None).await?.refuse_lockout(user).await?;
         }
-        cmd.change_user(operation).await?
+        cmd.change_user(user, change).await?
     } else {
         let actions = args.texts("actions");
         let is_allowed = args.flag("deny") != Some(true);

@@ -26,7 +26,7 @@ use super::retention::has_history;
 use super::topic::settings_of;
 use super::topic::{is_lite, lite_since};
 use super::{Broker, Cluster, KeyMove, Result, TopicChange, TopicHistory, is_system_group};
-use crate::catalog::CatalogView;
+use crate::discovery::catalog::CatalogView;
 use crate::topic_attributes::RETENTION_ATTRIBUTES;
 use crate::{AdminResponse, CommandError};
 

@@ -30,7 +30,7 @@ impl Apply {
         })?;
         let definitions = Definitions::parse(&decode_text(&bytes), &|name| std::env::var(name).ok())
             .map_err(|error| CommandError::Usage(error.to_string()))?;
-        let mut cluster = self.scope.discover(&[], None).await?;
+        let cluster = self.scope.discover(&[], None).await?;
         let changes = cluster.apply(&definitions, &random_hex()?).await?;
         self.scope.report(&cluster, json!({ "changes": changes }), || {
             for change in &changes {

@@ -2,7 +2,7 @@
 
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
-use skylark_admin::operator::{self, Permission, PermissionChange};
+use skylark_admin::operator::{self, Permission, PermissionChange, UserChange, UserSettings};
 use tokio::io::BufReader;
 
 use super::admin::transport::Tcp;
@@ -172,33 +172,33 @@ fn parse_action(text: &str) -> Result<String, String> {
 
 impl User {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
-        let user_type = |kind: String| if kind == "super" { "Super" } else { "Normal" }.to_owned();
+        let user_type = |kind: &str| if kind == "super" { "Super" } else { "Normal" };
         match self.command {
             UserCommand::List(scope) => list(&scope).await,
             UserCommand::Describe(target) => target.describe().await,
             UserCommand::Create(CreateUser { password, kind, target }) => {
                 let password = Password { prompt: true, ..password }.read().await?;
-                let flags = [("password", password), ("userType", Some(user_type(kind)))];
-                target.print_change("Created", &target.run_command("createUser", flags).await?);
-                Ok(())
+                let settings =
+                    UserSettings { password: password.as_deref(), kind: Some(user_type(&kind)), status: None };
+                target.change("Created", UserChange::Create(settings)).await
             }
             UserCommand::Update(UpdateUser { password, kind, status, target }) => {
-                if kind.as_deref() == Some("normal") || status.as_deref() == Some("disable") {
+                let settings =
+                    UserSettings { password: None, kind: kind.as_deref().map(user_type), status: status.as_deref() };
+                if UserChange::Update(settings).can_lock_out() {
                     target.refuse_lockout(&target.scope.discover(&[], None).await?).await?;
                 }
-                let flags =
-                    [("password", password.read().await?), ("userType", kind.map(user_type)), ("userStatus", status)];
-                if flags.iter().all(|(_, value)| value.is_none()) {
+                let password = password.read().await?;
+                if password.is_none() && kind.is_none() && status.is_none() {
                     let reason = "no change given; pass --password-prompt, --password-stdin, --type or --status";
                     return Err(CommandError::Usage(reason.into()));
                 }
-                target.print_change("Updated", &target.run_command("updateUser", flags).await?);
-                Ok(())
+                target
+                    .change("Updated", UserChange::Update(UserSettings { password: password.as_deref(), ..settings }))
+                    .await
             }
             UserCommand::Disconnect { target, subject } => {
-                let verb = format!("Disconnected subject {subject} of");
-                target.print_change(&verb, &target.run_command("disconnectUser", [("subject", Some(subject))]).await?);
-                Ok(())
+                target.change(&format!("Disconnected subject {subject} of"), UserChange::Disconnect(&subject)).await
             }
             UserCommand::Delete(delete) => delete.run().await,
             UserCommand::Grant(Grant { console: true, source_ip, target, .. }) => {
@@ -310,19 +310,13 @@ impl Target {
         cluster.refuse_lockout(&self.name).await.map_err(|error| CommandError::Failed(escape::line(&error.to_string())))
     }
 
-    /// Runs an admin command for this user, and returns the servers that have the change.
-    async fn run_command(
-        &self,
-        command: &str,
-        flags: impl IntoIterator<Item = (&str, Option<String>)>,
-    ) -> Result<Vec<String>, CommandError> {
-        // `createUser` checks passwords with differently signed requests, which must not share a connection.
-        let mut invocation = self.scope.invocation(Tcp)?;
-        invocation.flags.insert("username".into(), self.name.clone());
-        invocation.flags.extend(flags.into_iter().filter_map(|(name, value)| Some((name.into(), value?))));
-        let result = invocation.change_user(command).await;
+    async fn change(&self, verb: &str, change: UserChange<'_>) -> Result<(), CommandError> {
+        // A creation checks passwords with differently signed requests, which must not share a connection.
+        let invocation = self.scope.invocation(Tcp)?;
+        let result = invocation.change_user(&self.name, change).await;
         print_notes(invocation.notes.take());
-        Ok(result?)
+        self.print_change(verb, &result?);
+        Ok(())
     }
 
     async fn change_permissions(
@@ -416,7 +410,6 @@ impl DeleteUser {
             return scope.report(&cluster, json, || print_sentence(&format!("Would delete {effect}.")));
         }
         self.confirmation.ask(&format!("This deletes {effect}."), name)?;
-        self.target.print_change("Deleted", &self.target.run_command("deleteUser", []).await?);
-        Ok(())
+        self.target.change("Deleted", UserChange::Delete).await
     }
 }

@@ -3,18 +3,15 @@
 //! Apache's servers, the JavaScript hosts, and a cluster with users but no inner credentials have no catalog. Their
 //! commands go to each server instead.
 
-use std::cell::RefCell;
 use std::sync::Arc;
 
 use skylark_core::ids::RequestId;
-use skylark_core::ordered::OrdSet;
 use skylark_core::wire::body::BrokerData;
 use skylark_core::wire::body::catalog::{CatalogFile, CatalogStatus, Kind, RETIRED, Row};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Body, CatalogRequest, Request};
 use skylark_core::wire::sign;
 
-use crate::operator::Cluster;
 use crate::transport::request_name;
 use crate::{CommandError, Invocation};
 
@@ -137,36 +134,6 @@ impl Invocation {
             }
         }
         Err(CommandError::Failed("no running master has the cluster's catalog; see `skylark status`".into()))
-    }
-
-    pub(crate) fn without_notes(&self) -> Self {
-        Self { notes: RefCell::default(), ..self.clone() }
-    }
-
-    /// Completes a change that the running masters have got, by repeating it as an operation that the catalog records for
-    /// the `absent` brokers. Warns if that is not possible.
-    pub(crate) async fn extend_to_absent(&self, absent: &OrdSet<String>, operation: impl AsyncFnOnce(&Cluster)) {
-        if absent.is_empty() {
-            return;
-        }
-        if let Ok(cluster) = Cluster::discover(self.without_notes(), &[], None).await
-            && cluster.catalog().await.is_some_and(|view| view.owner_address().is_ok())
-            && cluster.failures().is_empty()
-        {
-            operation(&cluster).await;
-            if cluster.failures().is_empty() {
-                return self.notes.borrow_mut().extend(cluster.take_notes());
-            }
-        }
-        self.note_missed(absent);
-    }
-
-    pub(crate) fn note_missed(&self, absent: &OrdSet<String>) {
-        for name in absent {
-            self.note(format!(
-                "warning: broker {name} is down and misses the change; repeat the command when it is back"
-            ));
-        }
     }
 
     /// Makes the broker at `address` apply `request` to the whole cluster. Returns the version that has the change.

@@ -7,8 +7,9 @@ use skylark_core::wire::body::BrokerData;
 use skylark_core::wire::id::{offset_id, parse_offset_id};
 use skylark_core::wire::request::{QueryMessage, QueueRef, Request};
 
-use super::reads::{parse_records, pull_request};
-use super::{CommandError, CommandOutput, Invocation};
+use super::CommandOutput;
+use crate::discovery::reads::{parse_records, pull_request};
+use crate::{CommandError, Invocation};
 
 fn record_to_json(record: &Record<'_>) -> Value {
     let properties: serde_json::Map<String, Value> =

@@ -1,5 +1,7 @@
 //! Sends one request to one server and decodes the response.
 
+mod invocation;
+
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
@@ -12,6 +14,7 @@ use skylark_core::wire::request::Request;
 use skylark_core::wire::sign::{self, Credentials};
 
 use crate::CommandError;
+pub use invocation::Invocation;
 
 /// Response header fields that admin commands read. A response contains at most one of them.
 const FIELDS: [&str; 8] =
@@ -122,7 +125,7 @@ pub(crate) fn no_response(transport: &dyn Transport, address: &str, reason: &str
     CommandError::Failed(format!("no response from {address}: {reason}{remedy}"))
 }
 
-impl crate::Invocation {
+impl Invocation {
     /// Like [`try_request`], but refuses Skylark's own requests on behalf of Apache RocketMQ 4, whose NameServer would never
     /// respond.
     pub(crate) async fn exchange(&self, address: &str, request: &Request<'_>) -> Result<AdminResponse, String> {

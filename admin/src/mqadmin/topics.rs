@@ -7,11 +7,11 @@ use skylark_core::wire::body::TopicRoute;
 use skylark_core::wire::request::{Admin, Boundary, Namesrv, QueueRef, Request};
 use skylark_core::wire::types::{TopicConfig, plain_config};
 
-use super::operator::topic::{DEFAULT_QUEUES, READ_WRITE, settings_of};
-use super::operator::{Broker, Cluster, TopicChange};
-use super::reads::route_request;
-use super::topic_attributes::RETENTION_ATTRIBUTES;
-use super::{CommandError, CommandOutput, Invocation, pluralize, unreadable_queues_warning};
+use crate::discovery::reads::route_request;
+use crate::operator::topic::{DEFAULT_QUEUES, READ_WRITE, settings_of};
+use crate::operator::{Broker, Cluster, TopicChange};
+use crate::topic_attributes::RETENTION_ATTRIBUTES;
+use crate::{CommandError, CommandOutput, Invocation, pluralize, unreadable_queues_warning};
 
 async fn names(cmd: &Invocation) -> Result<Vec<String>, CommandError> {
     let mut topics = cmd.topic_names().await?;

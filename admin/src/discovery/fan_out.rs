@@ -14,9 +14,9 @@ use skylark_core::wire::body::catalog::{CatalogStatus, Kind};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Auth, Namesrv, Request};
 
-use crate::catalog::CatalogView;
-use crate::discovery::{Departed, is_raft_node};
-use crate::{CommandError, Invocation, no_brokers, pluralize};
+use super::catalog::CatalogView;
+use super::{Departed, is_raft_node, no_brokers};
+use crate::{CommandError, Invocation, pluralize};
 
 /// A server that must receive a change.
 pub(crate) struct Target {

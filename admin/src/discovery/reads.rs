@@ -1,14 +1,14 @@
 //! The reads that the mqadmin commands and the operator share. Each sends one request and decodes its response.
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 use skylark_core::record::Record;
 use skylark_core::wire::body::{ConsumeStats, GroupConfig, GroupTable, TopicConfigTable, TopicList, TopicStats};
+use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::TOOLS_GROUP;
 use skylark_core::wire::request::{Admin, Group, PullMessage, QueueRef, Request, pull_flag};
 use skylark_core::wire::types::TopicConfig;
 
 use crate::Result;
-use crate::cluster::properties;
 use crate::{CommandError, Invocation};
 
 pub(crate) fn route_request(topic: &str) -> Request<'_> {
@@ -46,6 +46,37 @@ pub fn parse_records(mut bytes: &[u8]) -> Result<Vec<Record<'_>>> {
         bytes = rest;
     }
     Ok(records)
+}
+
+/// Parses `key=value` lines into a JSON object.
+pub(crate) fn properties(text: &str) -> Map<String, Value> {
+    let lines = text.lines().filter_map(|line| line.split_once('='));
+    lines.map(|(key, value)| (key.to_owned(), Value::String(value.to_owned()))).collect()
+}
+
+/// Returns a consumer group's connections on one broker, or `None` if no consumer is connected to that broker.
+pub(crate) async fn connections(cmd: &Invocation, address: &str, group: &str) -> Result<Option<Value>, CommandError> {
+    let response = cmd.request_raw(address, &Request::Admin(Admin::ConsumerConnections { group })).await?;
+    if response.code == Code::CONSUMER_NOT_ONLINE {
+        return Ok(None);
+    }
+    response.into_result()?.json().map(Some)
+}
+
+pub(crate) fn members(group_info: &Value) -> Vec<Value> {
+    group_info["connectionSet"].as_array().cloned().unwrap_or_default()
+}
+
+/// Returns a warning if the broker reports a subscription conflict in the consumer group.
+pub(crate) fn subscription_conflict(group_info: &Value) -> Option<String> {
+    let text = |key: &str, index: usize| group_info["disagreement"][key][index].as_str();
+    Some(format!(
+        "subscription conflict: {} subscribes to {} but {} subscribes to {}, so some messages may never be consumed; use the same subscription on all consumers",
+        text("members", 0)?,
+        text("subscriptions", 0)?,
+        text("members", 1)?,
+        text("subscriptions", 1)?
+    ))
 }
 
 impl Invocation {

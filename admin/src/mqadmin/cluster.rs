@@ -4,7 +4,9 @@ use serde_json::{Map, Value, json};
 use skylark_core::wire::body::KeyValues;
 use skylark_core::wire::request::{Admin, Body, Namesrv, Request};
 
-use super::{CommandError, CommandOutput, Invocation, pluralize};
+use super::CommandOutput;
+use crate::discovery::reads::properties;
+use crate::{CommandError, Invocation, pluralize};
 
 async fn runtime_info(cmd: &Invocation, address: &str) -> Result<Map<String, Value>, CommandError> {
     let response = cmd.request(address, &Request::BrokerInfo).await?;
@@ -70,12 +72,6 @@ async fn by_master(
 
 pub(super) async fn status(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     by_master(cmd, async |address| Ok(runtime_info(cmd, address).await?.into())).await
-}
-
-/// Parses `key=value` lines into a JSON object.
-pub(super) fn properties(text: &str) -> Map<String, Value> {
-    let lines = text.lines().filter_map(|line| line.split_once('='));
-    lines.map(|(key, value)| (key.to_owned(), Value::String(value.to_owned()))).collect()
 }
 
 pub(super) async fn broker_config(cmd: &Invocation) -> Result<CommandOutput, CommandError> {

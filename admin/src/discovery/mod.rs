@@ -1,5 +1,9 @@
 //! Finds the servers of a cluster: the registered brokers, the brokers that have left, and the hosts of a topic.
 
+pub(crate) mod catalog;
+pub(crate) mod fan_out;
+pub(crate) mod reads;
+
 use serde_json::Value;
 use skylark_core::ordered::OrdSet;
 use skylark_core::sorted::sort;
@@ -7,8 +11,8 @@ use skylark_core::wire::body::placement::decode_route;
 use skylark_core::wire::body::{BrokerData, ClusterInfo};
 use skylark_core::wire::request::{Namesrv, Request};
 
-use crate::reads::route_request;
-use crate::{AdminResponse, CommandError, Invocation, no_brokers};
+use self::reads::route_request;
+use crate::{AdminResponse, CommandError, Invocation};
 
 /// The brokers that the NameServers list.
 #[derive(Default)]
@@ -40,6 +44,14 @@ impl Departed {
     pub fn is_in(&self, cluster: Option<&str>) -> bool {
         cluster.is_none_or(|cluster| self.cluster == cluster)
     }
+}
+
+/// Returns the error for a command that found no broker in `cluster`, or no broker at all.
+pub(crate) fn no_brokers(cluster: Option<&str>) -> CommandError {
+    let scope = cluster.map(|cluster| format!(" in cluster {cluster}")).unwrap_or_default();
+    CommandError::Failed(format!(
+        "no broker is registered{scope}; start a broker, or list the registered ones with clusterList"
+    ))
 }
 
 /// Returns whether a broker's settings are those of a Skylark Raft node, which gets users and settings from its leader.

@@ -8,8 +8,10 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::RETRY_PREFIX;
 use skylark_core::wire::request::{Admin, Body, Group, Pop, Request};
 
-use super::operator::{Cluster, GroupChange};
-use super::{CommandError, CommandOutput, Invocation, pluralize, signed_attributes};
+use super::CommandOutput;
+use crate::discovery::reads::{connections, members, subscription_conflict};
+use crate::operator::{Cluster, GroupChange, signed_attributes};
+use crate::{CommandError, Invocation, pluralize};
 
 /// Returns the broker given by `-b`, or else the masters that host the consumer group's retry topic.
 async fn brokers(cmd: &Invocation, group: &str) -> Result<Vec<(String, String)>, CommandError> {
@@ -181,19 +183,6 @@ pub(super) async fn broker_stats(cmd: &Invocation) -> Result<CommandOutput, Comm
     Ok(CommandOutput::Table(&["topic", "group", "queue", "brokerOffset", "groupOffset", "behind", "lastTime"], rows))
 }
 
-/// Returns a consumer group's connections on one broker, or `None` if no consumer is connected to that broker.
-pub(crate) async fn connections(cmd: &Invocation, address: &str, group: &str) -> Result<Option<Value>, CommandError> {
-    let response = cmd.request_raw(address, &Request::Admin(Admin::ConsumerConnections { group })).await?;
-    if response.code == Code::CONSUMER_NOT_ONLINE {
-        return Ok(None);
-    }
-    response.into_result()?.json().map(Some)
-}
-
-pub(crate) fn members(group_info: &Value) -> Vec<Value> {
-    group_info["connectionSet"].as_array().cloned().unwrap_or_default()
-}
-
 pub(super) async fn consumers(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let group = cmd.require("consumerGroup")?;
     for (_, address) in brokers(cmd, group).await? {
@@ -266,18 +255,6 @@ pub(super) async fn status(cmd: &Invocation) -> Result<CommandOutput, CommandErr
     } else {
         Ok(CommandOutput::Table(MEMBER_COLUMNS, rows))
     }
-}
-
-/// Returns a warning if the broker reports a subscription conflict in the consumer group.
-pub(crate) fn subscription_conflict(group_info: &Value) -> Option<String> {
-    let text = |key: &str, index: usize| group_info["disagreement"][key][index].as_str();
-    Some(format!(
-        "subscription conflict: {} subscribes to {} but {} subscribes to {}, so some messages may never be consumed; use the same subscription on all consumers",
-        text("members", 0)?,
-        text("subscriptions", 0)?,
-        text("members", 1)?,
-        text("subscriptions", 1)?
-    ))
 }
 
 pub(super) async fn clone_offsets(cmd: &Invocation) -> Result<CommandOutput, CommandError> {

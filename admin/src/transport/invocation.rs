@@ -1,0 +1,113 @@
+//! The context in which a command sends its requests.
+//!
+//! Invariant: every request that modifies state goes through `Invocation::send_change`, so a dry run sends none of
+//! them.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::wire::codes::Code;
+use skylark_core::wire::request::Request;
+use skylark_core::wire::sign::Credentials;
+
+use super::{AdminResponse, Transport};
+use crate::CommandError;
+
+/// The flags and context of one command execution.
+#[derive(Clone)]
+pub struct Invocation {
+    /// Flag values by long name. A switch has the value `true`. Timestamps are Unix milliseconds.
+    pub flags: OrdMap<String, String>,
+    /// NameServer addresses, as `HOST:PORT`.
+    pub namesrvs: Vec<String>,
+    pub transport: Rc<dyn Transport>,
+    /// The credentials that sign requests, if any.
+    pub credentials: Option<Credentials>,
+    /// If set, requests that modify state are recorded in `planned` instead of being sent.
+    pub dry_run: bool,
+    /// Descriptions of the requests that a dry run skipped.
+    pub planned: RefCell<Vec<String>>,
+    /// Warnings to show the user in addition to the output.
+    pub notes: RefCell<Vec<String>>,
+    /// The addresses of the servers that are known to run Apache RocketMQ 4.
+    pub version_4: RefCell<OrdSet<String>>,
+}
+
+impl Invocation {
+    /// Returns an invocation without flags.
+    pub fn new(transport: impl Transport + 'static, namesrvs: Vec<String>, credentials: Option<Credentials>) -> Self {
+        let flags = OrdMap::new();
+        let planned = RefCell::default();
+        let notes = RefCell::default();
+        let transport = Rc::new(transport);
+        Self { flags, namesrvs, transport, credentials, dry_run: false, planned, notes, version_4: RefCell::default() }
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.flags.get(name).map(String::as_str)
+    }
+
+    /// Sends a request to each NameServer in order until one responds. Only `SYSTEM_BUSY` is retried.
+    pub(crate) async fn request_namesrv(&self, request: &Request<'_>) -> Result<AdminResponse, CommandError> {
+        let mut last_error = CommandError::Usage("no NameServer address; pass one with -n".into());
+        for address in &self.namesrvs {
+            match self.request_raw(address, request).await {
+                Ok(busy) if busy.code == Code::SYSTEM_BUSY => {
+                    last_error = CommandError::Refused(busy.code, busy.reason, busy.error_message);
+                }
+                Ok(response) => return response.into_result(),
+                Err(error) => last_error = error,
+            }
+        }
+        Err(last_error)
+    }
+
+    /// Sends a request and returns the response, even if it has an error code.
+    pub(crate) async fn request_raw(
+        &self,
+        address: &str,
+        request: &Request<'_>,
+    ) -> Result<AdminResponse, CommandError> {
+        let result = self
+            .exchange(address, request)
+            .await
+            .map_err(|reason| super::no_response(&*self.transport, address, &reason));
+        // An address that the user did not give comes from a broker's registration.
+        let is_given = self.namesrvs.iter().chain(self.flags.values()).any(|given| given == address);
+        result.map_err(|error| match error {
+            CommandError::Failed(message) if !is_given && self.transport.suggests_flags() => {
+                CommandError::Failed(format!(
+                    "{message}; the broker advertises this address, and its --advertise (brokerIP1) setting changes it"
+                ))
+            }
+            other => other,
+        })
+    }
+
+    pub(crate) async fn request(&self, address: &str, request: &Request<'_>) -> Result<AdminResponse, CommandError> {
+        self.request_raw(address, request).await?.into_result()
+    }
+
+    /// Sends a request that modifies state. In a dry run, records the request and returns `None` instead.
+    pub(crate) async fn send_change(
+        &self,
+        address: &str,
+        request: &Request<'_>,
+    ) -> Result<Option<AdminResponse>, CommandError> {
+        if self.dry_run {
+            let name = super::request_name(request.code());
+            self.planned.borrow_mut().push(format!("would send {name} to {address}"));
+            return Ok(None);
+        }
+        self.request_raw(address, request).await?.into_result().map(Some)
+    }
+
+    pub(crate) fn note(&self, message: impl Into<String>) {
+        self.notes.borrow_mut().push(message.into());
+    }
+
+    pub(crate) fn without_notes(&self) -> Self {
+        Self { notes: RefCell::default(), ..self.clone() }
+    }
+}
