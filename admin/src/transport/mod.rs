@@ -5,12 +5,13 @@ mod invocation;
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
-use skylark_core::ids::{ConnId, RequestId};
-use skylark_core::session::{Incoming, Session};
+use skylark_core::ids::RequestId;
 use skylark_core::wire::codes::{Code, REQUESTS, VERSION_MAPPINGS};
+use skylark_core::wire::frame::{Frame, Frames, MAX_FRAME};
 use skylark_core::wire::front_door::TUNNELED;
 use skylark_core::wire::reason::Reason;
 use skylark_core::wire::request::Request;
+use skylark_core::wire::response::Response;
 use skylark_core::wire::sign::{self, Credentials};
 
 use crate::CommandError;
@@ -166,9 +167,12 @@ async fn try_request(
 ) -> Result<AdminResponse, String> {
     let frame = sign::request(request, RequestId(1), false, credentials);
     let mut bytes = transport.exchange(address, frame).await?;
-    let mut session = Session::new(ConnId(1));
-    session.split(&mut bytes).map_err(|error| format!("the server does not speak the RocketMQ protocol: {error}"))?;
-    let Some(Incoming::Response(_, response)) = session.get(0, &bytes) else {
+    // A `Session` would add the decoders of all requests to the wasm module.
+    let mut frames = Frames::new();
+    frames
+        .split(&mut bytes, MAX_FRAME)
+        .map_err(|error| format!("the server does not speak the RocketMQ protocol: {error}"))?;
+    let Some(response) = frames.get(0, &bytes).filter(Frame::is_response).map(Response::from_frame) else {
         return Err("the server replied with something other than a RocketMQ response".into());
     };
     let name = request_name(request.code());
