@@ -9,8 +9,8 @@ use skylark_core::wire::names::RETRY_PREFIX;
 use skylark_core::wire::request::{Admin, Body, Group, Pop, Request};
 
 use super::CommandOutput;
+use super::selection::Selection;
 use crate::discovery::reads::{connections, members, subscription_conflict};
-use crate::operator::{Cluster, GroupChange, signed_attributes};
 use crate::{CommandError, Invocation, pluralize};
 
 /// Returns the broker given by `-b`, or else the masters that host the consumer group's retry topic.
@@ -41,56 +41,29 @@ pub(super) async fn update(cmd: &Invocation) -> Result<CommandOutput, CommandErr
         broker_id: cmd.parsed("brokerId", defaults.broker_id)?,
         slow_broker_id: cmd.parsed("whichBrokerWhenConsumeSlowly", defaults.slow_broker_id)?,
         notify: cmd.parsed("notifyConsumerIdsChanged", defaults.notify)?,
-        attributes: signed_attributes(cmd.attributes()?),
+        attributes: cmd.attributes()?,
         ..defaults
     };
-    let body = config.encode();
-    let (masters, absent) = cmd.masters_and_absent().await?;
-    for (_, address) in &masters {
-        cmd.send_change(address, &Request::Group(Group::Update { config: Body(&body) })).await?;
-    }
-    let copy = async |cluster: &Cluster| {
-        let mut plan = cluster.plan_group_change(name, &GroupChange::default(), true).await;
-        if let [running, others @ ..] = &mut *plan {
-            let absent = others.iter_mut().filter(|update| update.broker.address.is_empty());
-            absent.for_each(|update| update.after.clone_from(&running.after));
-        }
-        cluster.update_group(plan).await;
-    };
-    cmd.extend_to_absent(&absent, copy).await;
-    Ok(CommandOutput::Done(format!("updated consumer group {name} on {}", pluralize(masters.len(), "broker"))))
+    let selection = Selection::find(cmd, true).await?;
+    selection.cluster.replace_group(&config).await;
+    let brokers = selection.finish()?;
+    Ok(CommandOutput::Done(format!("updated consumer group {name} on {}", pluralize(brokers, "broker"))))
 }
 
 pub(super) async fn delete(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let group = cmd.require("groupName")?;
     let clean_offset = cmd.parsed("removeOffset", false)?;
     cmd.require_target()?;
-    let (masters, absent) = cmd.masters_and_absent().await?;
-    for (_, address) in &masters {
-        cmd.send_change(address, &Request::Group(Group::Delete { group, clean_offset })).await?;
-        for topic in [format!("{RETRY_PREFIX}{group}"), format!("%DLQ%{group}")] {
-            cmd.send_change(address, &Request::Admin(Admin::DeleteTopic { topic: &topic })).await?;
-        }
-    }
     // A deletion in the catalog always removes the offsets.
-    if clean_offset {
-        cmd.extend_to_absent(&absent, async |cluster| cluster.delete_group(group).await).await;
-    } else {
-        cmd.note_missed(&absent);
-    }
-    for address in &cmd.namesrvs {
-        for topic in [format!("{RETRY_PREFIX}{group}"), format!("%DLQ%{group}")] {
-            let request =
-                skylark_core::wire::request::Namesrv::DeleteTopic { topic: &topic, cluster: cmd.get("clusterName") };
-            cmd.send_change(address, &Request::Namesrv(request)).await?;
-        }
-    }
+    let selection = Selection::find(cmd, clean_offset).await?;
+    selection.cluster.remove_group(group, clean_offset).await;
+    let brokers = selection.finish()?;
     let suffix = if clean_offset {
         ""
     } else {
         "; its offsets are kept, and a new group with this name will resume from them. To delete the offsets too, pass -r true"
     };
-    Ok(CommandOutput::Done(format!("deleted consumer group {group} on {}{suffix}", pluralize(masters.len(), "broker"))))
+    Ok(CommandOutput::Done(format!("deleted consumer group {group} on {}{suffix}", pluralize(brokers, "broker"))))
 }
 
 pub(super) async fn config(cmd: &Invocation) -> Result<CommandOutput, CommandError> {

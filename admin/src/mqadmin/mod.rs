@@ -6,15 +6,14 @@ mod groups;
 mod history;
 mod lite;
 mod messages;
+mod selection;
 mod topics;
 mod users;
 
 use std::str::FromStr;
 
 use serde_json::{Map, Value, json};
-use skylark_core::ordered::OrdSet;
 
-use crate::operator::Cluster;
 use crate::{CommandError, Invocation};
 pub use commands::{COMMANDS, CommandSpec, FLAGS, Flag};
 
@@ -160,31 +159,5 @@ impl Invocation {
         text.trim()
             .parse()
             .map_err(|_| CommandError::Usage(format!("invalid value {text:?} for --{name}: expected {kind}")))
-    }
-
-    /// Completes a change that the running masters have got, by repeating it as an operation that the catalog records for
-    /// the `absent` brokers. Warns if that is not possible.
-    async fn extend_to_absent(&self, absent: &OrdSet<String>, operation: impl AsyncFnOnce(&Cluster)) {
-        if absent.is_empty() {
-            return;
-        }
-        if let Ok(cluster) = Cluster::discover(self.without_notes(), &[], None).await
-            && cluster.catalog().await.is_some_and(|view| view.owner_address().is_ok())
-            && cluster.failures().is_empty()
-        {
-            operation(&cluster).await;
-            if cluster.failures().is_empty() {
-                return self.notes.borrow_mut().extend(cluster.take_notes());
-            }
-        }
-        self.note_missed(absent);
-    }
-
-    fn note_missed(&self, absent: &OrdSet<String>) {
-        for name in absent {
-            self.note(format!(
-                "warning: broker {name} is down and misses the change; repeat the command when it is back"
-            ));
-        }
     }
 }

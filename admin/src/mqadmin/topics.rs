@@ -4,13 +4,13 @@ use serde_json::{Value, json};
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::TopicRoute;
-use skylark_core::wire::request::{Admin, Boundary, Namesrv, QueueRef, Request};
+use skylark_core::wire::request::{Admin, Boundary, QueueRef, Request};
 use skylark_core::wire::types::{TopicConfig, plain_config};
 
+use super::selection::Selection;
 use crate::discovery::reads::route_request;
-use crate::operator::topic::{DEFAULT_QUEUES, READ_WRITE, settings_of};
-use crate::operator::{Broker, Cluster, TopicChange};
-use crate::topic_attributes::RETENTION_ATTRIBUTES;
+use crate::operator::topic::{DEFAULT_QUEUES, READ_WRITE};
+use crate::operator::{TopicChange, TopicUpdate};
 use crate::{CommandError, CommandOutput, Invocation, pluralize, unreadable_queues_warning};
 
 async fn names(cmd: &Invocation) -> Result<Vec<String>, CommandError> {
@@ -116,51 +116,33 @@ pub(super) async fn update(cmd: &Invocation) -> Result<CommandOutput, CommandErr
         attributes: cmd.attributes()?,
     };
     let sys_flags = [(1, flag("unit")?), (2, flag("hasUnitSub")?)];
-    let (masters, absent) = cmd.masters_and_absent().await?;
-    if change.attributes.iter().any(|(name, _)| RETENTION_ATTRIBUTES.contains(&&**name))
-        && let Ok(cluster) = Cluster::discover(cmd.without_notes(), &[], None).await
-    {
-        let mut plan = cluster.plan_topic_change(topic, &change, false).await;
-        for update in plan.iter_mut().filter(|it| masters.iter().all(|(_, address)| *address != it.broker.address)) {
-            update.before = None;
-        }
-        if let Some(shortening) = cluster.shortening(&plan).await {
-            cmd.note(shortening.describe(false));
-        }
-    }
-    let cluster = Cluster::with_brokers(cmd.without_notes(), Vec::new());
-    let mut targets = Vec::new();
-    for (name, address) in masters {
-        let broker = Broker { name, address };
-        targets.push((cluster.visible_config(&broker, topic).await?, broker));
-    }
-    // A broker without the topic starts with the settings of another.
-    let template = targets.iter().find_map(|(before, _)| before.clone()).unwrap_or_else(|| {
-        let queues = change.read_queues.map_or(DEFAULT_QUEUES, |read| read.min(DEFAULT_QUEUES));
-        plain_config(topic, queues, READ_WRITE)
-    });
+    let selection = Selection::find(cmd, true).await?;
+    let mut plan = selection.cluster.plan_topic_on_all(topic, &change).await;
+    selection.check()?;
+    // A broker without the topic starts with the queues and the permission of another.
+    let other = plan.iter().find_map(|update| update.before.clone());
+    let queues = change.read_queues.map_or(DEFAULT_QUEUES, |read| read.min(DEFAULT_QUEUES));
+    let template = other
+        .map_or_else(|| plain_config(topic, queues, READ_WRITE), |it| TopicConfig { attributes: Vec::new(), ..it });
+    let is_direct = plan.iter().all(|update| !update.broker.address.is_empty());
     let mut unreadable = 0;
     let mut results = OrdMap::<_, usize>::new();
-    for (before, broker) in &targets {
-        let mut config = updated_config(before.as_ref().unwrap_or(&template), &change);
-        for (bit, is_set) in sys_flags {
-            config.sys_flag =
-                is_set.map_or(config.sys_flag, |is_set| config.sys_flag & !bit | (bit * i32::from(is_set)));
+    for TopicUpdate { broker, before, after, unreadable_messages } in &mut plan {
+        *after = updated_config(before.as_ref().unwrap_or(&template), &change, sys_flags);
+        // The user may lack the permission to read the attributes, so every removal is sent.
+        after.attributes.extend(change.attributes.iter().filter(|(_, value)| is_direct && value.is_empty()).cloned());
+        unreadable += *unreadable_messages;
+        if !broker.address.is_empty() {
+            *results.entry((after.read_queues, after.write_queues, after.perm)).or_default() += 1;
         }
-        let removed = config.read_queues..before.as_ref().map_or(0, |before| before.read_queues);
-        // A user who may update a topic may lack the permission to read its stats.
-        if !removed.is_empty()
-            && let Ok(queues) = cluster.topic_queues(broker, topic).await
-        {
-            unreadable += cluster.count_unreadable(broker, topic, &queues, removed).await;
-        }
-        *results.entry((config.read_queues, config.write_queues, config.perm)).or_default() += 1;
-        cmd.send_change(&broker.address, &Request::UpdateTopic { config }).await?;
     }
-    for note in cluster.take_notes().into_iter().chain(unreadable_queues_warning(topic, unreadable)) {
-        cmd.note(note);
+    if let Some(shortening) = selection.cluster.shortening(&plan).await {
+        let hosts = cmd.without_notes().topic_masters(topic).await.map_or(usize::MAX, |hosts| hosts.len());
+        cmd.note(shortening.among(hosts).describe(false));
     }
-    extend_to_absent(cmd, &absent, topic, &change, true).await;
+    selection.cluster.update_topic(plan).await;
+    selection.finish()?;
+    cmd.notes.borrow_mut().extend(unreadable_queues_warning(topic, unreadable));
     let describe = |((read, write, perm), brokers): ((i32, i32, i32), usize)| {
         let write = pluralize(write, "write queue");
         let brokers = pluralize(brokers, "broker");
@@ -170,59 +152,44 @@ pub(super) async fn update(cmd: &Invocation) -> Result<CommandOutput, CommandErr
     Ok(CommandOutput::Done(format!("topic {topic} now has {}", results.join(", and "))))
 }
 
-/// Returns the request that applies `change` to a topic's settings.
-fn updated_config(before: &TopicConfig, change: &TopicChange) -> TopicConfig {
-    let after = change.apply(before);
-    TopicConfig {
-        // Consumers must be able to read added write queues.
-        read_queues: change.read_queues.unwrap_or(after.read_queues.max(change.write_queues.unwrap_or(0))),
-        perm: change.perm.unwrap_or(before.perm),
-        attributes: change.attributes.clone(),
-        ..after
+/// Applies `change` as Apache's flags define it, and sets or clears the given bits of `sys_flag`.
+fn updated_config(before: &TopicConfig, change: &TopicChange, sys_flags: [(i32, Option<bool>); 2]) -> TopicConfig {
+    let mut after = change.apply(before);
+    // Consumers must be able to read added write queues.
+    after.read_queues = change.read_queues.unwrap_or(after.read_queues.max(change.write_queues.unwrap_or(0)));
+    after.perm = change.perm.unwrap_or(before.perm);
+    for (bit, is_set) in sys_flags {
+        after.sys_flag = is_set.map_or(after.sys_flag, |is_set| after.sys_flag & !bit | (bit * i32::from(is_set)));
     }
+    after
 }
 
 pub(super) async fn update_perm(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let topic = cmd.require("topic")?;
     let perm = cmd.parsed("perm", 6)?;
-    let (masters, absent) = cmd.masters_and_absent().await?;
-    let mut changed = 0;
-    for (_, address) in masters {
-        if let Some(config) = cmd.topic_configs(&address).await?.into_iter().find(|config| config.name == topic) {
-            let config = TopicConfig { perm, ..settings_of(config) };
-            cmd.send_change(&address, &Request::UpdateTopic { config }).await?;
-            changed += 1;
-        }
+    let selection = Selection::find(cmd, true).await?;
+    let mut plan = selection.cluster.plan_topic_change(topic, &TopicChange::default(), false).await;
+    selection.check()?;
+    for update in &mut plan {
+        update.after.perm = perm;
     }
-    if changed == 0 {
-        cmd.note_missed(&absent);
+    let updates = selection.cluster.update_topic(plan).await;
+    selection.finish()?;
+    if updates.is_empty() {
         return Err(CommandError::Failed(format!(
             "topic {topic} not found on the selected brokers; list its brokers with topicRoute"
         )));
     }
-    extend_to_absent(cmd, &absent, topic, &TopicChange { perm: Some(perm), ..TopicChange::default() }, false).await;
+    let changed = updates.iter().filter(|update| !update.broker.address.is_empty()).count();
     Ok(CommandOutput::Done(format!("topic {topic} has permission {perm} on {}", pluralize(changed, "broker"))))
-}
-
-async fn extend_to_absent(cmd: &Invocation, absent: &OrdSet<String>, topic: &str, change: &TopicChange, create: bool) {
-    let update = async |cluster: &Cluster| {
-        cluster.update_topic(cluster.plan_topic_change(topic, change, create).await).await;
-    };
-    cmd.extend_to_absent(absent, update).await;
 }
 
 pub(super) async fn delete(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let topic = cmd.require("topic")?;
     let cluster = cmd.require("clusterName")?;
-    let (masters, absent) = cmd.masters_and_absent().await?;
-    for (_, address) in masters {
-        cmd.send_change(&address, &Request::Admin(Admin::DeleteTopic { topic })).await?;
-    }
-    cmd.extend_to_absent(&absent, async |cluster| cluster.delete_topics(&[topic]).await).await;
-    for address in &cmd.namesrvs {
-        let request = Namesrv::DeleteTopic { topic, cluster: Some(cluster) };
-        cmd.send_change(address, &Request::Namesrv(request)).await?;
-    }
+    let selection = Selection::find(cmd, true).await?;
+    selection.cluster.delete_topics(&[topic]).await;
+    selection.finish()?;
     Ok(CommandOutput::Done(format!("deleted topic {topic} from cluster {cluster}")))
 }
 

@@ -369,7 +369,12 @@ impl Cluster {
     /// Deletes a group with its offsets, retries and dead letters. The group itself goes last, so that an incomplete
     /// deletion can be repeated.
     pub async fn delete_group(&self, group: &str) {
-        let request = Request::Group(Group::Delete { group, clean_offset: true });
+        self.remove_group(group, true).await;
+    }
+
+    /// Like [`Self::delete_group`], but keeps the group's offsets unless `clean_offset` is set.
+    pub(crate) async fn remove_group(&self, group: &str, clean_offset: bool) {
+        let request = Request::Group(Group::Delete { group, clean_offset });
         if !self.delete_on_absent(Kind::Group, group, &request).await {
             return;
         }

@@ -53,7 +53,7 @@ pub struct GroupUpdate {
 }
 
 /// Converts attribute changes to the form of a consumer group request: `+name` sets one, and `-name` removes it.
-pub(crate) fn signed_attributes(mut attributes: Vec<(String, String)>) -> Vec<(String, String)> {
+fn signed_attributes(mut attributes: Vec<(String, String)>) -> Vec<(String, String)> {
     for (name, value) in &mut attributes {
         name.insert(0, if value.is_empty() { '-' } else { '+' });
     }
@@ -117,6 +117,21 @@ impl Cluster {
         }
         updates.retain(|update| !update.broker.address.is_empty());
         updates
+    }
+
+    /// Replaces a group's settings on all brokers. The attributes in `config` are changes, and the others are kept.
+    pub(crate) async fn replace_group(&self, config: &GroupConfig) {
+        if self.shared_catalog().await.is_none() {
+            self.on_each(async |broker| self.put_group(broker, None, config).await).await;
+            return;
+        }
+        // The catalog records all attributes, so they must be read first.
+        let change = GroupChange { attributes: config.attributes.clone(), ..GroupChange::default() };
+        let mut plan = self.plan_group_change(&config.name, &change, true).await;
+        for GroupUpdate { after, .. } in &mut plan {
+            *after = GroupConfig { attributes: std::mem::take(&mut after.attributes), ..config.clone() };
+        }
+        self.update_group(plan).await;
     }
 
     /// Creates or replaces a group on one broker.

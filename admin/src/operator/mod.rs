@@ -57,7 +57,6 @@ pub use differences::{Comparison, Difference, ObjectKind};
 pub use drain::{Drain, DrainHost, DrainReport, READER_GRACE_MS};
 pub use edges::EdgeState;
 pub use group::{GroupState, Member, QueueLag, QueueReset, ResetPlan};
-pub(crate) use group_settings::signed_attributes;
 pub use group_settings::{GroupChange, GroupUpdate};
 pub use locate::{DeferredMessage, MessageCopy};
 pub use move_keys::{KeyMove, has_paused_keys};

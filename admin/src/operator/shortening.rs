@@ -68,6 +68,11 @@ impl Shortening {
         )
     }
 
+    /// Makes the undo command cluster-wide if the change covers all of the topic's `hosts`.
+    pub(crate) fn among(self, hosts: usize) -> Self {
+        Self { is_everywhere: self.undo.len() >= hosts, ..self }
+    }
+
     fn undo_command(&self) -> String {
         let command = |flags: &str| format!("skylark topic update '{}' {flags}", self.topic);
         match self.undo.first() {

@@ -76,7 +76,7 @@ pub(super) fn is_lite(config: &TopicConfig) -> bool {
 }
 
 /// Returns the settings that an operator has requested, without the attributes and queues that record a broker's state.
-pub(crate) fn settings_of(mut config: TopicConfig) -> TopicConfig {
+pub(super) fn settings_of(mut config: TopicConfig) -> TopicConfig {
     config.read_queues = requested_queues(&config);
     config.attributes.retain(|(name, value)| !is_state_attribute(name, value));
     config
@@ -136,6 +136,29 @@ impl Cluster {
     ///
     /// A topic of type LITE is created on one broker only, and is never added to another.
     pub async fn plan_topic_change(&self, topic: &str, change: &TopicChange, create: bool) -> Vec<TopicUpdate> {
+        let mut updates = self.plan_for_running(topic, change, create).await;
+        if updates.iter().any(|update| update.before.is_none())
+            && let Some(config) = self.existing_config(topic).await
+        {
+            for update in updates.iter_mut().filter(|update| update.before.is_none()) {
+                update.after = change.apply(&config);
+            }
+        }
+        if updates.iter().any(|update| is_lite(&update.after)) {
+            self.place_lite_topic(topic, &mut updates).await;
+        }
+        self.plan_for_absent(topic, change, create, &mut updates).await;
+        updates
+    }
+
+    /// Like [`Self::plan_topic_change`], but creates the topic on every broker, whatever its type, and copies no settings.
+    pub(crate) async fn plan_topic_on_all(&self, topic: &str, change: &TopicChange) -> Vec<TopicUpdate> {
+        let mut updates = self.plan_for_running(topic, change, true).await;
+        self.plan_for_absent(topic, change, true, &mut updates).await;
+        updates
+    }
+
+    async fn plan_for_running(&self, topic: &str, change: &TopicChange, create: bool) -> Vec<TopicUpdate> {
         let updates = self.on_each(async |broker| {
             let before =
                 if create { self.visible_config(broker, topic).await } else { self.topic_config(broker, topic).await }?;
@@ -165,24 +188,12 @@ impl Cluster {
             }
             Ok(Some(TopicUpdate { broker: broker.clone(), before, after, unreadable_messages }))
         });
-        let mut updates: Vec<_> = updates.await.into_iter().filter_map(|(_, update)| update).collect();
-        if updates.iter().any(|update| update.before.is_none())
-            && let Some(config) = self.existing_config(topic).await
-        {
-            for update in updates.iter_mut().filter(|update| update.before.is_none()) {
-                update.after = change.apply(&config);
-            }
-        }
-        if updates.iter().any(|update| is_lite(&update.after)) {
-            self.place_lite_topic(topic, &mut updates).await;
-        }
-        self.plan_for_absent(topic, change, create, &mut updates).await;
-        updates
+        updates.await.into_iter().filter_map(|(_, update)| update).collect()
     }
 
     /// Returns the number of messages that become unreadable if a broker loses the read queues `removed`. Apache's broker
     /// and Skylark 0.2 remove them at once.
-    pub(crate) async fn count_unreadable(
+    async fn count_unreadable(
         &self,
         broker: &Broker,
         topic: &str,
@@ -329,7 +340,7 @@ impl Cluster {
     }
 
     /// Like [`Self::topic_config`], but falls back to the route if this user may not read the configuration.
-    pub(crate) async fn visible_config(&self, broker: &Broker, topic: &str) -> Result<Option<TopicConfig>> {
+    async fn visible_config(&self, broker: &Broker, topic: &str) -> Result<Option<TopicConfig>> {
         match self.topic_config(broker, topic).await {
             Err(CommandError::Refused(Code::NO_PERMISSION, ..)) => Ok(self.routed_config(broker, topic).await),
             result => result,

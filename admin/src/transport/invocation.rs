@@ -26,8 +26,8 @@ pub struct Invocation {
     pub credentials: Option<Credentials>,
     /// If set, requests that modify state are recorded in `planned` instead of being sent.
     pub dry_run: bool,
-    /// Descriptions of the requests that a dry run skipped.
-    pub planned: RefCell<Vec<String>>,
+    /// Descriptions of the requests that a dry run skipped. All clones share them.
+    pub planned: Rc<RefCell<Vec<String>>>,
     /// Warnings to show the user in addition to the output.
     pub notes: RefCell<Vec<String>>,
     /// The addresses of the servers that are known to run Apache RocketMQ 4.
@@ -38,7 +38,7 @@ impl Invocation {
     /// Returns an invocation without flags.
     pub fn new(transport: impl Transport + 'static, namesrvs: Vec<String>, credentials: Option<Credentials>) -> Self {
         let flags = OrdMap::new();
-        let planned = RefCell::default();
+        let planned = Rc::default();
         let notes = RefCell::default();
         let transport = Rc::new(transport);
         Self { flags, namesrvs, transport, credentials, dry_run: false, planned, notes, version_4: RefCell::default() }

@@ -137,7 +137,7 @@ impl Admin {
             transport: std::rc::Rc::new(transport::Tcp),
             credentials: CredentialArgs::from_arg_matches(&self.matches)?.credentials()?,
             dry_run: self.flag("dry-run"),
-            planned: Vec::new().into(),
+            planned: std::rc::Rc::default(),
             notes: Vec::new().into(),
             version_4: std::cell::RefCell::default(),
         };
