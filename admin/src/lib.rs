@@ -16,6 +16,8 @@ mod error;
 pub mod json;
 mod mqadmin;
 pub mod operator;
+#[cfg(test)]
+mod result_tests;
 pub mod settings_file;
 pub mod topic_attributes;
 mod transport;

@@ -38,6 +38,7 @@ const group = (n: number, lag = 0): GroupSummary => ({
     waitingMs: null,
     lagChange: null,
     recent: null,
+    failingTopic: null,
     retrying: 0,
     errors: [],
     head: null,

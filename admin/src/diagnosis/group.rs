@@ -1,11 +1,9 @@
 //! Decides whether one consumer group fails or lags, and why. The alert rules repeat the limits for failing and blocked
 //! groups.
 
-use serde_json::Value;
 use skylark_core::wire::body::activity::{DeliveryError, GroupActivity, QueueHead, TopicActivity};
 use skylark_core::wire::names::BRIDGE_GROUP_PREFIX;
 
-use crate::json::{object, queue_ref};
 use crate::pluralize;
 
 /// A group or one of its topics fails if at least this many of its recent deliveries, and this percentage of them, have failed.
@@ -161,7 +159,7 @@ impl GroupDiagnosis {
     }
 
     /// Returns a topic that fails while another one of the group does not.
-    fn failing_topic(&self) -> Option<&TopicActivity> {
+    pub(super) fn failing_topic(&self) -> Option<&TopicActivity> {
         let it = &self.activity;
         let works =
             |it: &TopicActivity| it.recent_deliveries > 0 && !is_failing(it.recent_failures, it.recent_deliveries);
@@ -290,39 +288,13 @@ impl GroupDiagnosis {
         }
     }
 
-    /// Returns the npm package's type `GroupDiagnosis`, which the CLI also prints.
-    pub fn to_json(&self) -> Value {
+    /// Returns the recent failures and deliveries that explain the cause, if any broker counts failures.
+    pub(super) fn reported_recent(&self) -> Option<(u64, u64)> {
         let it = &self.activity;
-        let error = |DeliveryError { at, cause, consumer, text }: &DeliveryError| {
-            object([
-                ("failedAt", (*at).into()),
-                ("cause", (**cause).into()),
-                ("consumer", (**consumer).into()),
-                ("text", (**text).into()),
-            ])
-        };
-        let head = |at: &QueueHead| {
-            object([("queue", queue_ref(&at.topic, &at.broker, at.queue as i32)), ("offset", at.offset.into())])
-        };
-        // Some brokers may report failures while others cannot.
         let all = (it.recent_failures, it.recent_deliveries);
-        let (failures, deliveries) = if is_failing(all.0, all.1) { all } else { self.recent() };
-        let recent = (it.failures.is_some() || failures > 0)
-            .then(|| object([("deliveries", deliveries.into()), ("failures", failures.into())]));
-        object([
-            ("cause", self.cause().name().into()),
-            ("isLagging", self.is_lagging().into()),
-            ("hasConsumers", (it.consumers > 0).into()),
-            ("isPartial", self.is_partial.into()),
-            ("waitingMs", it.waiting_ms.filter(|ms| *ms > 0 || !self.is_partial).into()),
-            ("lagChange", it.lag_change.into()),
-            ("recent", recent.into()),
-            ("failingTopic", self.failing_topic().map(|it| &*it.topic).into()),
-            ("retrying", it.retrying.into()),
-            ("errors", it.errors.iter().map(error).collect()),
-            ("head", self.head().map(head).into()),
-            ("unusedTopics", it.unused_topics.clone().into()),
-        ])
+        // Some brokers may report failures while others cannot.
+        Some(if is_failing(all.0, all.1) { all } else { self.recent() })
+            .filter(|(failures, _)| it.failures.is_some() || *failures > 0)
     }
 }
 
@@ -336,7 +308,10 @@ pub(super) fn unused_remedy(group: &str, topic: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
+    use crate::json::Json as _;
 
     fn diagnose(reports: &[&str]) -> GroupDiagnosis {
         let mut diagnosis = GroupDiagnosis::new("g", false);

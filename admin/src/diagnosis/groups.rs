@@ -10,6 +10,7 @@ use skylark_core::wire::names::BRIDGE_GROUP_PREFIX;
 use super::group::unused_remedy;
 use super::survey::{Namesrv, ReplicaSet, Survey, all_topics};
 use super::{Cause, GroupDiagnosis, Health, Problem, abbreviate, bridges};
+use crate::json::Json as _;
 use crate::operator::{Broker, Cluster, Failure};
 use crate::{CommandError, Invocation, pluralize};
 

@@ -12,6 +12,7 @@ mod catalog;
 pub mod certificates;
 mod differences;
 mod group;
+mod group_json;
 mod groups;
 mod probe;
 mod problem;

@@ -1,6 +1,5 @@
 //! Finds the messages with a key or an ID, including those that have not reached their topic.
 
-use serde_json::Value;
 use skylark_core::record::delay::TimerDeadline;
 use skylark_core::record::properties::{self, REAL_TOPIC, TIMER_DEL_UNIQKEY, UNIQ_KEY};
 use skylark_core::record::{Record, SCHEDULE_TOPIC, TIMER_TOPIC};
@@ -12,7 +11,6 @@ use skylark_core::wire::request::{Group, QueryMessage, QueueRef, Request};
 
 use super::{Broker, Cluster, DLQ_PREFIX, RETRY_PREFIX, Result, is_system_topic, join_all, parse_records};
 use crate::CommandError;
-use crate::json::object;
 
 const HALF_TOPIC: &str = "RMQ_SYS_TRANS_HALF_TOPIC";
 /// The topic of the transactions that stayed open through all checks.
@@ -79,20 +77,6 @@ impl MessageCopy {
 
     fn is_recall(&self) -> bool {
         self.topic == TIMER_TOPIC && self.property(TIMER_DEL_UNIQKEY).is_some()
-    }
-}
-
-impl DeferredMessage {
-    /// Returns the npm package's type `DeferredMessage`, which the CLI also prints.
-    pub fn to_json(&self) -> Value {
-        object([
-            ("messageId", (*self.copy.id).into()),
-            ("topic", self.copy.destination().into()),
-            ("broker", (*self.copy.broker).into()),
-            ("storedAt", self.copy.stored_at.into()),
-            ("state", self.state.into()),
-            ("dueAt", self.due_at.into()),
-        ])
     }
 }
 

@@ -3,7 +3,6 @@
 //! Invariant: a copy counts as passed only if a search after its inspection finds no later copy. A consumer stores the
 //! retry before it commits, so a failed message never appears as passed.
 
-use serde_json::Value;
 use skylark_core::record::failure::{DLQ_CAUSE, DLQ_ERROR, DLQ_TIME};
 use skylark_core::record::properties::{self, LITE_TOPIC, RETRY_TOPIC, TAGS};
 use skylark_core::record::{SCHEDULE_TOPIC, TIMER_TOPIC};
@@ -14,7 +13,6 @@ use skylark_core::wire::names::{pop_retry_topics, retried_topic};
 use skylark_core::wire::request::QueueRef;
 
 use super::{Cluster, DLQ_PREFIX, MessageCopy, RETRY_PREFIX, Result, join_all};
-use crate::json::object;
 
 const CONCURRENT_GROUPS: usize = 16;
 /// The number of times that a message may move on while it is followed.
@@ -31,22 +29,6 @@ pub struct Outcome {
     /// The latest retry or dead letter.
     latest: Option<MessageCopy>,
     is_final: bool,
-}
-
-impl Outcome {
-    /// Returns the npm package's type `MessageOutcome` without its `state`, which the CLI also prints.
-    pub fn to_json(&self) -> Value {
-        let Inspection { ahead, due_at, error, state, .. } = &self.inspection;
-        object([
-            ("group", (*self.group).into()),
-            ("status", state.name().into()),
-            ("ahead", (*ahead).into()),
-            ("nextAttemptAt", (*due_at).into()),
-            ("error", error.as_deref().into()),
-            ("retries", self.retries.clone().into()),
-            ("deadLetteredAt", self.dead_lettered_at.into()),
-        ])
-    }
 }
 
 impl Cluster {

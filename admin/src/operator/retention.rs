@@ -1,6 +1,5 @@
 //! Reads what brokers store of a topic, and warns if they cannot honor its retention.
 
-use serde_json::Value;
 use skylark_core::topic_attributes::TopicPolicy;
 use skylark_core::wire::body::catalog::Kind;
 use skylark_core::wire::body::storage::{
@@ -13,7 +12,6 @@ use skylark_core::wire::types::TopicConfig;
 use super::topic::is_lite;
 use super::{Broker, Cluster, DLQ_PREFIX, Result, TopicState, TopicUpdate, join_all};
 use crate::CommandError;
-use crate::json::object;
 
 /// The messages that a topic's retention keeps on a broker.
 #[derive(Clone, Debug)]
@@ -136,20 +134,4 @@ fn has_retention(config: &TopicConfig) -> bool {
 /// broker that lacks it creates it without attributes.
 pub fn retains_dead_letters(topic: &str, attributes: &[(String, String)]) -> bool {
     topic.starts_with(DLQ_PREFIX) && TopicPolicy::of(attributes).has_retention()
-}
-
-/// Returns the field `storage` of `skylark topic describe` and of the npm package's `describeTopic`.
-pub fn storage_json(storage: Option<&TopicStorage>) -> Value {
-    let Some(storage) = storage else { return Value::Null };
-    object([
-        ("bytes", storage.bytes.into()),
-        ("keptBytes", storage.kept_bytes.into()),
-        ("oldestStoredAt", storage.oldest_stored_at.into()),
-        ("retentionMs", storage.retention_ms.into()),
-        ("retentionBytes", storage.retention_bytes.into()),
-        ("retentionSource", if storage.is_own_retention { "topic" } else { "broker" }.into()),
-        ("retentionProblem", storage.retention_problem.as_deref().into()),
-        ("maxLogBytes", storage.max_log_bytes.into()),
-        ("holds", storage.holds.clone().into()),
-    ])
 }

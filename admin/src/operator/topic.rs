@@ -17,7 +17,8 @@ use skylark_core::wire::types::{TopicConfig, plain_config};
 
 use super::catalog::CATALOG;
 use super::{
-    Broker, Cluster, DLQ_PREFIX, RESEND_LOG, RETRY_PREFIX, Result, changed_attributes, merge_attributes, merged_route,
+    Broker, Cluster, DLQ_PREFIX, RESEND_LOG, RETRY_PREFIX, Result, TopicDescription, changed_attributes,
+    merge_attributes, merged_route,
 };
 use crate::CommandError;
 
@@ -106,6 +107,15 @@ impl Cluster {
             Ok(Some(TopicState { broker: broker.clone(), config, queues }))
         });
         states.await.into_iter().filter_map(|(_, state)| state).collect()
+    }
+
+    /// Like [`Self::topic`], and with `is_full` also reads the topic's storage and consumer groups.
+    pub async fn describe_topic(&self, topic: &str, is_full: bool) -> TopicDescription {
+        let states = self.topic(topic).await;
+        if !is_full || states.is_empty() {
+            return TopicDescription { storage: states.iter().map(|_| None).collect(), states, groups: OrdMap::new() };
+        }
+        TopicDescription { storage: self.topic_storage(&states).await, groups: self.topic_lag(topic).await, states }
     }
 
     /// Returns the consumer groups that subscribe to a topic or have offsets in it.

@@ -1,6 +1,7 @@
 // The public types of the diagnosis, which `skylark status` shares.
 
-import type { ConsumerGroup, MessagePosition, OperatorOptions, PartialResult } from "./operator/types.js";
+import type { ConsumerGroup, GroupDiagnosis } from "./operator/results.js";
+import type { OperatorOptions, PartialResult } from "./operator/types.js";
 
 /** The options of `diagnose`. */
 export interface DiagnosisOptions extends OperatorOptions {
@@ -66,53 +67,4 @@ export interface DiagnosedGroupList extends PartialResult {
 export interface DiagnosedGroup extends ConsumerGroup {
   /** Whether the group fails or lags, and why. */
   readonly diagnosis: GroupDiagnosis;
-}
-
-/** The state of a consumer group. A null figure is unknown. */
-export interface GroupDiagnosis {
-  /** The main fact about the group. The causes from `bridge` to `behind` explain its lag. */
-  readonly cause:
-    | "failing"
-    | "blocked"
-    | "disabled"
-    | "bridge"
-    | "noConsumers"
-    | "hotQueue"
-    | "stalled"
-    | "catchingUp"
-    | "idleConsumers"
-    | "slow"
-    | "behind"
-    | "unknown"
-    | "unused"
-    | "retrying"
-    | "keepingUp"
-    | "none";
-  /** Whether a message has waited for over 10 s, or waits while no consumer is connected. */
-  readonly isLagging: boolean;
-  /** Whether the group has a member, or an HTTP worker has received recently. */
-  readonly hasConsumers: boolean;
-  /** Whether a broker's figures are missing, which makes each figure a minimum. */
-  readonly isPartial: boolean;
-  /** The age of the oldest message that is neither committed nor popped. */
-  readonly waitingMs: number | null;
-  /** The change of the lag in the last minute. */
-  readonly lagChange: number | null;
-  /** The deliveries of about the last 40 s, and how many of them failed. Apache's broker does not count failures. */
-  readonly recent: { readonly deliveries: number; readonly failures: number } | null;
-  /** A topic that fails while another one does not. Unless the whole group fails, `recent` covers only this topic. */
-  readonly failingTopic?: string | null;
-  /** The number of failed messages that wait for their next attempt. */
-  readonly retrying: number | null;
-  /** The latest three distinct errors, newest first. Only Skylark's clients report a `text`. */
-  readonly errors: readonly {
-    readonly failedAt: Date;
-    readonly cause: string;
-    readonly consumer: string;
-    readonly text: string;
-  }[];
-  /** The message that most likely holds the group back, if there is one. */
-  readonly head: MessagePosition | null;
-  /** The topics in which the group has offsets, but has read nothing for two days. */
-  readonly unusedTopics: readonly string[];
 }

@@ -2,23 +2,10 @@
 
 use serde_json::Value;
 use skylark_admin::CommandError;
-use skylark_admin::operator::{GroupChange, GroupState, GroupUpdate, Member, QueueLag, QueueReset, ResetPlan};
-use skylark_core::wire::body::GroupConfig;
+use skylark_admin::operator::{GroupChange, GroupPlan, GroupState, Member, QueueReset, ResetPlan};
 
-use super::json::{Args, dictionary, object, queue_ref, settings_change};
+use super::json::{Args, Json, Queue, object};
 use super::{Cluster, Result, changed, not_found, planned, require_complete};
-
-fn settings(config: &GroupConfig) -> Value {
-    object([
-        ("consumeEnable", config.consume_enable.into()),
-        ("consumeBroadcastEnable", config.broadcast_enable.into()),
-        ("consumeMessageOrderly", config.orderly.into()),
-        ("retryMaxTimes", config.retry_max.into()),
-        ("retryQueueNums", config.retry_queues.into()),
-        ("consumeTimeoutMinute", config.consume_timeout_minute.into()),
-        ("attributes", dictionary(&config.attributes)),
-    ])
-}
 
 fn read_change(change: Args<'_>) -> GroupChange {
     GroupChange {
@@ -33,47 +20,8 @@ fn read_change(change: Args<'_>) -> GroupChange {
     }
 }
 
-fn queue_json(queue: &QueueLag) -> Value {
-    let offsets = &queue.offsets;
-    object([
-        ("queue", queue_ref(&queue.topic, &queue.broker, queue.queue)),
-        ("offset", offsets.consumer.into()),
-        ("maxOffset", offsets.broker.into()),
-        ("lag", queue.lag().into()),
-        ("inFlight", queue.in_flight().into()),
-        ("lastConsumedAt", offsets.last_timestamp.into()),
-    ])
-}
-
-fn member_json(id: &str, member: &Member) -> Value {
-    object([
-        ("clientId", id.into()),
-        ("address", member.address.trim_start_matches('/').into()),
-        ("language", (*member.language).into()),
-        ("version", (*member.version).into()),
-    ])
-}
-
-fn group_json(group: &GroupState) -> Value {
-    let broker = |(name, config): (&String, _)| object([("broker", (**name).into()), ("settings", settings(config))]);
-    let topics = group.topics();
-    let subscriptions = group.subscriptions.iter().filter(|(topic, _)| topics.contains(topic.as_str()));
-    let subscriptions: Vec<_> = subscriptions.map(|(topic, filter)| (topic.clone(), filter.clone())).collect();
-    object([
-        ("group", (*group.name).into()),
-        ("brokers", group.configs.iter().map(broker).collect()),
-        ("members", group.members.iter().map(|(id, member)| member_json(id, member)).collect()),
-        ("topics", topics.into_iter().collect()),
-        ("subscriptions", dictionary(&subscriptions)),
-        ("broadcasting", group.is_broadcasting.into()),
-        ("conflict", group.conflict.as_deref().into()),
-        ("lag", group.lag().into()),
-        ("queues", group.queues.iter().map(queue_json).collect()),
-    ])
-}
-
 pub(super) async fn list(cluster: &Cluster) -> Value {
-    object([("groups", cluster.groups().await.iter().map(group_json).collect())])
+    object([("groups", cluster.groups().await.to_json())])
 }
 
 pub(super) async fn diagnose(cluster: &Cluster, args: Args<'_>) -> Value {
@@ -82,7 +30,7 @@ pub(super) async fn diagnose(cluster: &Cluster, args: Args<'_>) -> Value {
         None => cluster.groups().await,
     };
     groups.retain(GroupState::exists);
-    let mut rows: Vec<_> = groups.iter().map(group_json).collect();
+    let mut rows: Vec<_> = groups.iter().map(Json::to_json).collect();
     for (row, diagnosis) in rows.iter_mut().zip(cluster.diagnose_groups(&groups).await) {
         row["diagnosis"] = diagnosis.to_json();
     }
@@ -91,7 +39,7 @@ pub(super) async fn diagnose(cluster: &Cluster, args: Args<'_>) -> Value {
 
 pub(super) async fn producers(cluster: &Cluster) -> Value {
     let producer = |((group, id), member): (&(String, String), &Member)| {
-        let mut json = member_json(id, member);
+        let mut json = (id, member).to_json();
         json["group"] = (**group).into();
         json
     };
@@ -100,7 +48,7 @@ pub(super) async fn producers(cluster: &Cluster) -> Value {
 
 pub(super) async fn describe(cluster: &Cluster, args: Args<'_>) -> Value {
     let group = cluster.group(args.text("group")).await;
-    let mut json = group_json(&group);
+    let mut json = group.to_json();
     json["exists"] = group.exists().into();
     json
 }
@@ -112,16 +60,13 @@ pub(super) async fn plan(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     if updates.is_empty() {
         return Err(not_found(cluster, "group", group));
     }
-    let broker = |GroupUpdate { broker, before, after }: &GroupUpdate| {
-        settings_change(&broker.name, before.as_ref().map(settings), settings(after))
-    };
-    Ok(object([("group", group.into()), ("brokers", updates.iter().map(broker).collect())]))
+    Ok(GroupPlan(group, updates).to_json())
 }
 
 pub(super) async fn apply(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     let mut updates = cluster.plan_group_change(args.text("group"), &GroupChange::default(), true).await;
     for update in &mut updates {
-        let after = planned(args, &update.broker, &update.before.as_ref().map(settings).into())?;
+        let after = planned(args, &update.broker, &update.before.to_json())?;
         // The plan lists all attributes that the group keeps.
         update.after.attributes.clear();
         update.after = read_change(after).apply(&update.after);
@@ -137,7 +82,11 @@ async fn find(cluster: &Cluster, args: Args<'_>) -> Result<GroupState> {
 
 fn resets_json(queues: &[QueueReset]) -> Value {
     let queue = |at: &QueueReset| {
-        object([("queue", queue_ref(&at.topic, &at.broker, at.queue)), ("from", at.from.into()), ("to", at.to.into())])
+        object([
+            ("queue", Queue(&at.topic, &at.broker, at.queue).to_json()),
+            ("from", at.from.into()),
+            ("to", at.to.into()),
+        ])
     };
     object([("queues", queues.iter().map(queue).collect())])
 }

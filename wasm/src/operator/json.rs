@@ -1,7 +1,7 @@
-//! Reads arguments and builds results. These functions compile to far less code than `json!` and derived serializers.
+//! Reads arguments. These functions compile to far less code than derived deserializers.
 
-use serde_json::{Map, Value};
-pub(super) use skylark_admin::json::{object, queue_ref};
+use serde_json::Value;
+pub(super) use skylark_admin::json::{Json, Queue, object};
 
 /// A JSON object of arguments. A missing field reads as empty.
 #[derive(Clone, Copy)]
@@ -41,17 +41,4 @@ impl<'a> Args<'a> {
         let entries = self.0["attributes"].as_object().into_iter().flatten();
         entries.map(|(name, value)| (name.clone(), value.as_str().unwrap_or_default().into())).collect()
     }
-}
-
-pub(super) fn dictionary(pairs: &[(String, String)]) -> Value {
-    let mut map = Map::new();
-    for (key, value) in pairs {
-        map.insert(key.clone(), (**value).into());
-    }
-    Value::Object(map)
-}
-
-/// Returns a `SettingsChange`.
-pub(super) fn settings_change(broker: &str, before: Option<Value>, after: Value) -> Value {
-    object([("broker", broker.into()), ("before", before.into()), ("after", after)])
 }

@@ -7,15 +7,15 @@ use std::pin::pin;
 use js_sys::{Array, Function, Uint8Array};
 use serde_json::Value;
 use skylark_admin::operator::{
-    Broker, DeadLetterFilter, DeadLetterQueue, DeferredMessage, MessageCopy, Outcome, QueueEntry, ResendProgress,
-    Selection, Unrecorded, original_topic, parse_records,
+    Broker, DeadLetterFilter, DeadLetterQueue, MessageCopy, QueueEntry, ResendProgress, Selection, Unrecorded,
+    original_topic, parse_records,
 };
 use skylark_core::ordered::OrdSet;
 use skylark_core::wire::id::offset_id;
 use skylark_core::wire::request::QueueRef;
 use wasm_bindgen::JsValue;
 
-use super::json::{Args, object, queue_ref};
+use super::json::{Args, Json, Queue, object};
 use super::{Cluster, Result, changed, not_found};
 
 /// Appends the records in `bytes` to `messages`, and their bodies to `bodies`.
@@ -23,7 +23,7 @@ fn add_records(broker: &Broker, bytes: &[u8], messages: &mut Vec<Value>, bodies:
     for record in parse_records(bytes)? {
         bodies.push(&Uint8Array::from(record.body));
         messages.push(object([
-            ("queue", queue_ref(record.topic, &broker.name, record.queue_id)),
+            ("queue", Queue(record.topic, &broker.name, record.queue_id).to_json()),
             ("offset", record.queue_offset.into()),
             ("offsetMessageId", offset_id(&record.store_host, record.position).into()),
             ("bornTime", record.born_at.0.into()),
@@ -63,7 +63,7 @@ pub(super) async fn storage(cluster: &Cluster, args: Args<'_>, bodies: &Array) -
     bodies.push(&Uint8Array::from(&storage.record[..]));
     let entry = |entry: &QueueEntry| {
         object([
-            ("queue", queue_ref(&entry.topic, &broker.name, entry.queue_id)),
+            ("queue", Queue(&entry.topic, &broker.name, entry.queue_id).to_json()),
             ("offset", entry.offset.into()),
             ("commitLogOffset", entry.position.into()),
             ("size", entry.size.into()),
@@ -145,7 +145,7 @@ pub(super) async fn skip(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
 
 pub(super) async fn find_deferred(cluster: &Cluster, args: Args<'_>) -> Value {
     let messages = cluster.find_deferred(args.text("key"), args.0["routeOf"].as_str()).await;
-    object([("messages", messages.iter().map(DeferredMessage::to_json).collect())])
+    object([("messages", messages.to_json())])
 }
 
 pub(super) async fn outcomes(cluster: &Cluster, args: Args<'_>) -> Value {
@@ -159,7 +159,7 @@ pub(super) async fn outcomes(cluster: &Cluster, args: Args<'_>) -> Value {
         properties: text("properties"),
         ..MessageCopy::default()
     };
-    object([("groups", cluster.outcomes(&message).await.iter().map(Outcome::to_json).collect())])
+    object([("groups", cluster.outcomes(&message).await.to_json())])
 }
 
 /// Selects the dead letters at `positions`, or all pending ones if there is no such argument.

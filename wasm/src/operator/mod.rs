@@ -17,7 +17,7 @@ use skylark_admin::operator::{Broker, Cluster, Definitions, EdgeState, Failure};
 use skylark_admin::{CommandError, Invocation};
 use wasm_bindgen::prelude::*;
 
-use self::json::{Args, object};
+use self::json::{Args, Json, object};
 use crate::commands::{JsTransport, error_json};
 
 type Result<T> = std::result::Result<T, CommandError>;
@@ -87,8 +87,8 @@ async fn run(
         cluster.require_absent().await;
     }
     let result = match operation {
-        "topicQueues" => topics::describe(cluster, args, false).await,
-        "describeTopic" => topics::describe(cluster, args, true).await,
+        "topicQueues" => cluster.describe_topic(args.text("topic"), false).await.to_json(),
+        "describeTopic" => cluster.describe_topic(args.text("topic"), true).await.to_json(),
         "planTopic" => topics::plan(cluster, args).await?,
         "applyTopic" => topics::apply(cluster, args).await?,
         "deleteTopic" => topics::delete(cluster, args).await?,
@@ -122,7 +122,7 @@ async fn run(
         "offsetAt" => messages::offset_at(cluster, args).await?,
         "query" => messages::query(cluster, args, bodies).await?,
         "hasRoute" => object([("exists", cluster.has_route(args.text("topic")).await.into())]),
-        "listUsers" => users::list(cluster).await,
+        "listUsers" => object([("users", cluster.users(None).await.to_json())]),
         "listEdges" => {
             object([("edges", cluster.edges(args.0["name"].as_str()).await.iter().map(EdgeState::to_json).collect())])
         }

@@ -1,33 +1,11 @@
-//! The operations on users and their permissions.
+//! The changes of users and their permissions.
 
 use serde_json::Value;
 use skylark_admin::Invocation;
-use skylark_admin::operator::{Cluster, Permission, PermissionChange, User, UserChange, UserSettings};
+use skylark_admin::operator::{Cluster, PermissionChange, UserChange, UserSettings};
 
 use super::json::{Args, object};
 use super::{Result, finish};
-
-pub(super) async fn list(cluster: &Cluster) -> Value {
-    let permission = |entry: Permission| {
-        object([
-            ("resource", entry.resource.into()),
-            ("actions", entry.actions.into()),
-            ("allow", entry.is_allowed.into()),
-            ("sourceIps", entry.source_ips.into()),
-            ("fallback", entry.is_fallback.into()),
-        ])
-    };
-    let user = |(user, brokers): (User, Vec<String>)| {
-        object([
-            ("user", user.name.into()),
-            ("type", if user.is_super { "super" } else { "normal" }.into()),
-            ("enabled", user.is_enabled.into()),
-            ("permissions", user.permissions.into_iter().map(permission).collect()),
-            ("brokers", brokers.into()),
-        ])
-    };
-    object([("users", cluster.users(None).await.into_iter().map(user).collect())])
-}
 
 /// Runs `createUser`, `updateUser`, `deleteUser`, `disconnectUser`, `grant` or `revoke`.
 pub(super) async fn change(operation: &str, args: Args<'_>, invocation: &dyn Fn() -> Invocation) -> Result<Value> {

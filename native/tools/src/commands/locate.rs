@@ -4,6 +4,7 @@ use std::cell::Cell as Counter;
 
 use clap::Args;
 use serde_json::{Value, json};
+use skylark_admin::json::Json as _;
 use skylark_admin::operator::{DeferredMessage, MessageCopy, Outcome};
 use skylark_core::wire::body::activity::MessageState;
 

@@ -1,8 +1,9 @@
 //! `skylark user`: manages users and their permissions on every server that stores them.
 
 use clap::{ArgGroup, Args, Subcommand};
-use serde_json::{Value, json};
-use skylark_admin::operator::{self, Permission, PermissionChange, UserChange, UserSettings};
+use serde_json::json;
+use skylark_admin::json::Json as _;
+use skylark_admin::operator::{self, PermissionChange, UserChange, UserSettings};
 use tokio::io::BufReader;
 
 use super::admin::transport::Tcp;
@@ -249,30 +250,13 @@ fn status(user: &operator::User) -> Cell {
     if user.is_enabled { "enabled".into() } else { Cell::from("disabled").tone(Tone::Bad) }
 }
 
-fn users_json(users: &[(operator::User, Vec<String>)]) -> Value {
-    let permission = |entry: &Permission| {
-        json!({
-            "resource": entry.resource,
-            "actions": entry.actions,
-            "allow": entry.is_allowed,
-            "sourceIps": entry.source_ips,
-            "fallback": entry.is_fallback,
-        })
-    };
-    let user = |(user, brokers): &(operator::User, Vec<String>)| {
-        let permissions: Value = user.permissions.iter().map(permission).collect();
-        json!({ "user": user.name, "type": kind(user), "enabled": user.is_enabled, "permissions": permissions, "brokers": brokers })
-    };
-    users.iter().map(user).collect()
-}
-
 async fn list(scope: &Scope) -> Result<(), CommandError> {
     let cluster = scope.discover(&[], None).await?;
     let mut users = cluster.users(None).await;
     let masters = broker_names(&cluster);
     let others = if masters.is_empty() { Vec::new() } else { cluster.add_other_users(&mut users).await? };
     let all: Vec<_> = masters.iter().copied().chain(others.iter().map(String::as_str)).collect();
-    let mut json = json!({ "users": users_json(&users), "brokers": masters, "servers": all });
+    let mut json = json!({ "users": users.to_json(), "brokers": masters, "servers": all });
     for (user, (_, servers)) in json["users"].as_array_mut().into_iter().flatten().zip(&users) {
         user["brokers"] = servers.iter().map(String::as_str).filter(|server| masters.contains(server)).collect();
         user["servers"] = json!(servers);
@@ -296,7 +280,7 @@ impl Target {
         if brokers.len() < cluster.brokers().len() {
             print_notes(vec![format!("user {} is not the same on {}", self.name, broker_names(&cluster).join(", "))]);
         }
-        self.scope.report(&cluster, json!({ "users": users_json(&users), "brokers": broker_names(&cluster) }), || {
+        self.scope.report(&cluster, json!({ "users": users.to_json(), "brokers": broker_names(&cluster) }), || {
             for (index, (user, brokers)) in users.iter().enumerate() {
                 if index > 0 {
                     print_line("");
@@ -406,7 +390,7 @@ impl DeleteUser {
         let effect =
             format!("user {name} with {} on {}", pluralize(permissions, "permission"), pluralize(brokers, "broker"));
         if dry_run {
-            let json = json!({ "user": name, "dryRun": true, "users": users_json(&users) });
+            let json = json!({ "user": name, "dryRun": true, "users": users.to_json() });
             return scope.report(&cluster, json, || print_sentence(&format!("Would delete {effect}.")));
         }
         self.confirmation.ask(&format!("This deletes {effect}."), name)?;

@@ -5,6 +5,7 @@ mod remedies;
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
 use skylark_admin::diagnosis::{Cause, GroupDiagnosis};
+use skylark_admin::json::Json as _;
 use skylark_admin::operator::{
     DeadLetterQueue, Difference, GroupChange, GroupState, GroupUpdate, QueueLag, QueueReset,
 };
@@ -344,16 +345,9 @@ impl UpdateGroup {
 }
 
 fn settings_json(config: &GroupConfig) -> Value {
-    json!({
-        "consumeEnable": config.consume_enable,
-        "consumeBroadcastEnable": config.broadcast_enable,
-        "consumeMessageOrderly": config.orderly,
-        "retryMaxTimes": config.retry_max,
-        "retryPolicy": format_retry_policy(&config.retry_policy),
-        "retryQueueNums": config.retry_queues,
-        "consumeTimeoutMinute": config.consume_timeout_minute,
-        "attributes": config.attributes.iter().cloned().collect::<Value>(),
-    })
+    let mut json = config.to_json();
+    json["retryPolicy"] = json!(format_retry_policy(&config.retry_policy));
+    json
 }
 
 impl DescribeGroup {

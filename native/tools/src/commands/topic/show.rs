@@ -4,8 +4,10 @@ use std::io::IsTerminal as _;
 
 use clap::Args;
 use serde_json::{Value, json};
-use skylark_admin::operator::{TopicState, storage_json};
+use skylark_admin::json::Json as _;
+use skylark_admin::operator::{TopicDescription, TopicState};
 use skylark_core::wire::body::storage::FOREVER_HOURS;
+use skylark_core::wire::body::storage::TopicStorage;
 use skylark_core::wire::body::{QueueStats, TopicList};
 use skylark_core::wire::request::{Namesrv, Request};
 use skylark_core::wire::types::TopicConfig;
@@ -80,17 +82,16 @@ impl Show {
     pub(super) async fn describe(self) -> Result<(), CommandError> {
         let topic = self.topic.get();
         let cluster = self.scope.discover_all(&self.brokers.names, Some(topic)).await?;
-        let states = cluster.topic(topic).await;
+        let TopicDescription { states, storage, groups } = cluster.describe_topic(topic, true).await;
         if states.is_empty() {
             return Err(not_found(&cluster, "topic", topic));
         }
-        let groups = cluster.topic_lag(topic).await;
-        let stored = storage::read(&cluster, &states).await;
-        let broker = |(state, storage): (&TopicState, &Option<_>)| {
+        let stored = storage::await_sizes(&cluster, &states, storage).await;
+        let broker = |(state, storage): (&TopicState, &Option<TopicStorage>)| {
             let mut broker = config_json(&state.config);
             broker["broker"] = json!(state.broker.name);
             broker["address"] = json!(state.broker.address);
-            broker["storage"] = storage_json(storage.as_ref());
+            broker["storage"] = storage.to_json();
             broker
         };
         let json = json!({
@@ -98,7 +99,7 @@ impl Show {
             "messages": total_messages(&states),
             "brokers": states.iter().zip(&stored).map(broker).collect::<Value>(),
             "queues": queues_json(&states),
-            "groups": groups.iter().map(|(group, lag)| json!({ "group": group, "lag": lag })).collect::<Value>(),
+            "groups": Vec::from_iter(&groups).to_json(),
         });
         self.scope.report(&cluster, json, || {
             let mut summary = Table::default();
@@ -188,13 +189,9 @@ fn queues_json(states: &[TopicState]) -> Value {
 }
 
 pub(super) fn config_json(config: &TopicConfig) -> Value {
-    json!({
-        "readQueues": config.read_queues,
-        "writeQueues": config.write_queues,
-        "perm": format_perm(config.perm),
-        "order": config.order,
-        "attributes": config.attributes.iter().cloned().collect::<Value>(),
-    })
+    let mut json = config.to_json();
+    json["perm"] = format_perm(config.perm).into();
+    json
 }
 
 pub(super) fn format_perm(perm: i32) -> &'static str {

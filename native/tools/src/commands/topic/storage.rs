@@ -13,9 +13,12 @@ use crate::terminal::table::{Cell, Table, Tone};
 /// The number of further requests, and their interval, while a broker counts its messages.
 const SIZE_POLLS: (u32, Duration) = (10, Duration::from_millis(100));
 
-/// Returns the storage for each of `states`. A restarted broker counts its messages only after the first request.
-pub(super) async fn read(cluster: &Cluster, states: &[TopicState]) -> Vec<Option<TopicStorage>> {
-    let mut all = cluster.topic_storage(states).await;
+/// Reads `all` again while a size is missing. A restarted broker counts its messages only after the first request.
+pub(super) async fn await_sizes(
+    cluster: &Cluster,
+    states: &[TopicState],
+    mut all: Vec<Option<TopicStorage>>,
+) -> Vec<Option<TopicStorage>> {
     for _ in 0..SIZE_POLLS.0 {
         if all.iter().flatten().all(|storage| storage.bytes.is_some()) {
             break;
