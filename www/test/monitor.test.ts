@@ -1,11 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import type { BridgedTopic, Replication, ReportedBridge, ReportedMember, ReportedSample } from "skylark-mq/admin";
 import { mergeBridges, worstTopic } from "../src/data/monitor/bridges.ts";
 import { quorum, type Reading, replicaSets, unresponsiveSince } from "../src/data/monitor/brokers.ts";
 import { mergeEvents } from "../src/data/monitor/events.ts";
 import { History } from "../src/data/monitor/history.ts";
-
-import type { Bridge, BridgedTopic, Replication, ReportedMember, ReportedSample } from "../src/data/monitor/reports.ts";
 
 const sample = (at: number, count: number, more: Partial<ReportedSample> = {}): ReportedSample => ({
   at,
@@ -157,13 +156,14 @@ test("an event that several nodes report is listed once", () => {
 });
 
 test("a bridge's running report wins over an outdated one, and its worst topic is the issue", () => {
-  const counts = { copied: 0, deadLettered: 0, lost: 0 };
-  const bridge = (...states: BridgedTopic["state"][]): Bridge => ({
+  const counts = { copied: 0, skipped: 0, deadLettered: 0, lost: 0 };
+  const bridge = (...states: BridgedTopic["state"][]): ReportedBridge => ({
     name: "shop",
     remote: "",
     topics: states.map((state) => ({ direction: "out", source: state, destination: state, state, ...counts })),
   });
-  const issuesOf = (...reports: Bridge[]) => mergeBridges(reports).flatMap((one) => worstTopic(one)?.source ?? []);
+  const issuesOf = (...reports: ReportedBridge[]) =>
+    mergeBridges(reports).flatMap((one) => worstTopic(one)?.source ?? []);
   assert.deepEqual(issuesOf(bridge("stopped"), bridge("synced"), bridge("stopped")), []);
   assert.deepEqual(issuesOf(bridge("copying", "offline", "paused")), ["paused"]);
 });

@@ -2,10 +2,11 @@
 
 use serde_json::{Map, Value};
 use skylark_core::record::Record;
+use skylark_core::time::Unix;
 use skylark_core::wire::body::{ConsumeStats, GroupConfig, GroupTable, TopicConfigTable, TopicList, TopicStats};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::TOOLS_GROUP;
-use skylark_core::wire::request::{Admin, Group, PullMessage, QueueRef, Request, pull_flag};
+use skylark_core::wire::request::{Admin, Group, Namesrv, PullMessage, QueueRef, Request, pull_flag};
 use skylark_core::wire::types::TopicConfig;
 
 use crate::Result;
@@ -86,8 +87,18 @@ impl Invocation {
     }
 
     /// Returns a broker's settings as an object of strings.
-    pub(crate) async fn broker_settings(&self, address: &str) -> Result<Value> {
+    pub async fn broker_settings(&self, address: &str) -> Result<Value> {
         Ok(properties(&self.request(address, &Request::Admin(Admin::Config)).await?.text()).into())
+    }
+
+    /// Returns a broker's traffic and events after `since`, and the state of its replicas.
+    pub async fn broker_history(&self, address: &str, since: Option<Unix>) -> Result<Value> {
+        self.request(address, &Request::Admin(Admin::History { since })).await?.json()
+    }
+
+    /// Returns the replicas that have left the routes, from the first NameServer that responds.
+    pub async fn departed_replicas(&self) -> Result<Value> {
+        self.request_namesrv(&Request::Namesrv(Namesrv::Departed)).await?.json()
     }
 
     pub(crate) async fn topic_configs(&self, address: &str) -> Result<Vec<TopicConfig>> {

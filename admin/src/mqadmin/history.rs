@@ -2,7 +2,6 @@
 
 use serde_json::{Value, json};
 use skylark_core::time::Unix;
-use skylark_core::wire::request::{Admin, Namesrv, Request};
 
 use crate::{CommandError, CommandOutput, Invocation};
 
@@ -12,7 +11,7 @@ pub(super) async fn broker_history(cmd: &Invocation) -> Result<CommandOutput, Co
     let since = cmd.get("timestamp").map(|_| cmd.parsed("timestamp", 0)).transpose()?;
     // As in the other commands, -1 stands for the end.
     let since = since.map(|ms| Unix(if ms == -1 { i64::MAX } else { ms }));
-    let history = cmd.request(cmd.require("brokerAddr")?, &Request::Admin(Admin::History { since })).await?.json()?;
+    let history = cmd.broker_history(cmd.require("brokerAddr")?, since).await?;
     let replicas = rows(&history["replication"]["members"], &["id", "role", "up", "address", "lagBytes"]);
     let events = rows(&history["events"], &["at", "kind", "subject", "detail"]);
     let mut tables = vec![traffic_table(&history)];
@@ -26,7 +25,7 @@ pub(super) async fn broker_history(cmd: &Invocation) -> Result<CommandOutput, Co
 }
 
 pub(super) async fn departed_brokers(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
-    let departed = cmd.request_namesrv(&Request::Namesrv(Namesrv::Departed)).await?.json()?;
+    let departed = cmd.departed_replicas().await?;
     let rows = rows(&departed, &["cluster", "name", "id", "address", "at", "reason"]);
     let table = CommandOutput::Table(&["cluster", "broker", "id", "address", "time", "reason"], rows);
     Ok(CommandOutput::Report(departed, vec![table]))

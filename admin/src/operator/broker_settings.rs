@@ -43,7 +43,7 @@ impl Cluster {
 
 impl Invocation {
     /// Changes settings on all selected brokers, or none of the settings. Returns the brokers that have the change.
-    pub(crate) async fn set_broker_settings(&self, changes: &[(String, String)]) -> Result<Vec<String>> {
+    pub async fn set_broker_settings(&self, changes: &[(String, String)]) -> Result<Vec<String>> {
         let lines: Vec<_> = changes.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
         let text = lines.concat();
         let request = Request::Admin(Admin::UpdateConfig { properties: Body(text.as_bytes()) });

@@ -148,6 +148,15 @@ pub(super) async fn find_deferred(cluster: &Cluster, args: Args<'_>) -> Value {
     object([("messages", messages.to_json())])
 }
 
+/// Returns the position of the message that has an offset message ID.
+pub(super) async fn locate(cluster: &Cluster, args: Args<'_>) -> Value {
+    let position = cluster
+        .find_by_offset_id(args.text("id"))
+        .await
+        .map(|at| object([("queue", Queue(&at.topic, &at.broker, at.queue).to_json()), ("offset", at.offset.into())]));
+    object([("position", position.into())])
+}
+
 pub(super) async fn outcomes(cluster: &Cluster, args: Args<'_>) -> Value {
     let text = |key| args.text(key).into();
     let message = MessageCopy {

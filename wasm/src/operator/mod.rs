@@ -3,6 +3,7 @@
 //! Arguments and results are JSON in the shapes of `wasm/npm/src/operator/types.ts`, with times in Unix milliseconds.
 //! The TypeScript validates the arguments.
 
+mod brokers;
 mod diagnosis;
 mod groups;
 mod json;
@@ -56,6 +57,9 @@ pub async fn operate(
     let result = match &*operation {
         "createUser" | "updateUser" | "deleteUser" | "disconnectUser" | "grant" | "revoke" => {
             users::change(&operation, Args(&args), &invocation).await
+        }
+        "getBrokerSettings" | "updateBrokerSettings" | "getBrokerHistory" | "listDepartedBrokers" => {
+            brokers::run(&operation, Args(&args), invocation()).await
         }
         "apply" => apply(Args(&args), invocation()).await,
         "diagnose" => Ok(diagnosis::run(&invocation(), Args(&args)).await),
@@ -116,6 +120,7 @@ async fn run(
         "nextOffset" => messages::next_offset(cluster, args).await?,
         "skip" => messages::skip(cluster, args).await?,
         "findDeferred" => messages::find_deferred(cluster, args).await,
+        "locate" => messages::locate(cluster, args).await,
         "outcomes" => messages::outcomes(cluster, args).await,
         "pull" => messages::pull(cluster, args, bodies).await?,
         "storage" => messages::storage(cluster, args, bodies).await?,

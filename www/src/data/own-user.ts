@@ -15,8 +15,9 @@ export function createOwnUser(session: Session, monitor: Monitor): Accessor<read
     session,
     () => (monitor.ready() ? session.user() : null),
     async (commands, name, signal) => {
-      const settings = await commands.run("getBrokerConfig", { brokerAddr: master() }, { note: () => undefined });
-      if (`${(settings as Record<string, unknown>).authorizationEnabled}` !== "true") return [];
+      const address = master();
+      if (address === undefined) throw new Error("no master is available");
+      if ((await commands.operator.getBrokerSettings(address, { signal })).authorizationEnabled !== "true") return [];
       return (await commands.operator.listUsers({ signal })).users.filter(({ user }) => user === name);
     },
     POLL_MS,

@@ -130,3 +130,13 @@ export function userFlags(user: string, change: UserChange): object {
     userStatus: enabled === undefined ? undefined : enabled ? "enable" : "disable",
   };
 }
+
+/** Returns the settings of a broker as text. A request has one line for each. */
+export function brokerSettings(settings: unknown): Record<string, string> {
+  const entries = typeof settings === "object" && settings !== null ? Object.entries(settings) : [];
+  if (entries.length === 0) throw new UsageError("invalid settings: expected an object with at least one setting");
+  for (const [key, value] of entries) {
+    if (/[\r\n]/.test(key + text(value, key))) throw invalid(key, "one line", value);
+  }
+  return Object.fromEntries(entries.map(([key, value]) => [key, String(value)]));
+}

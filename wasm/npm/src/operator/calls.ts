@@ -24,6 +24,8 @@ export interface CallOptions {
   readonly signal?: AbortSignal | undefined;
   /** Receives the bodies of the messages in the result. */
   readonly bodies?: Uint8Array[];
+  /** Whether times in the result stay in Unix ms. */
+  readonly hasUnixTimes?: boolean;
   /** Receives the progress of a resend, and returns true to stop it. */
   readonly progress?: (resent: number, selected: number) => boolean;
 }
@@ -47,7 +49,7 @@ export async function call<T>(
   { glue, namesrvs, exchange }: Backend,
   operation: string,
   args: object,
-  { signal, bodies = [], progress = () => false }: CallOptions = {},
+  { signal, bodies = [], hasUnixTimes, progress = () => false }: CallOptions = {},
 ): Promise<T & PartialResult> {
   signal?.throwIfAborted();
   const send: Glue.Exchange = async (address, frame, isIsolated) => {
@@ -59,7 +61,7 @@ export async function call<T>(
     const running = glue.operate(operation, JSON.stringify(args, wellFormed), [...namesrvs], send, bodies, progress);
     running.then(resolve, reject).finally(unregister);
   });
-  const result = JSON.parse(json, reviveTime) as T & PartialResult & CommandFailure;
+  const result = JSON.parse(json, hasUnixTimes ? undefined : reviveTime) as T & PartialResult & CommandFailure;
   throwIfFailed(result);
   return result;
 }

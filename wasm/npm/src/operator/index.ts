@@ -7,7 +7,9 @@ import { warnUnknown } from "../unknown-options.js";
 import * as args from "./args.js";
 import { type Backend, call, mergeFailures } from "./calls.js";
 import type {
+  BrokerHistory,
   ChangeResult,
+  DepartedBroker,
   GroupPlan,
   MessagePosition,
   Operator,
@@ -48,6 +50,26 @@ export function createOperator(backend: Backend): Operator {
         : JSON.stringify(definitions);
       const randomPassword = crypto.getRandomValues(new Uint32Array(8)).join("-");
       return read("apply", { text, env: options.env, randomPassword });
+    },
+
+    async getBrokerSettings(address, options) {
+      const request = { address: args.name(address, "address") };
+      return (await read<{ settings: Record<string, string> }>("getBrokerSettings", request, options)).settings;
+    },
+    async updateBrokerSettings(address, settings) {
+      return read("updateBrokerSettings", {
+        address: args.name(address, "address"),
+        attributes: args.brokerSettings(settings),
+      });
+    },
+    async getBrokerHistory(address, options = {}) {
+      warnUnknown("operator.getBrokerHistory", options, ["signal", "since"]);
+      const request = { address: args.name(address, "address"), since: maybe(args.timestamp, options.since, "since") };
+      const callOptions = { signal: options.signal, hasUnixTimes: true };
+      return (await call<{ history: BrokerHistory }>(backend, "getBrokerHistory", request, callOptions)).history;
+    },
+    async listDepartedBrokers(options) {
+      return (await read<{ brokers: DepartedBroker[] }>("listDepartedBrokers", {}, options)).brokers;
     },
 
     async describeTopic(topic, options) {
@@ -157,6 +179,12 @@ export function createOperator(backend: Backend): Operator {
     },
     async getMessage(position, options) {
       return (await pages()).getMessage(backend, position, options?.signal);
+    },
+    async getMessageById(offsetMessageId, options) {
+      const request = { id: args.name(offsetMessageId, "offsetMessageId"), useReplicas: true };
+      const { position } = await read<{ position: MessagePosition | null }>("locate", request, options);
+      const message = position && (await (await pages()).getMessage(backend, position, options?.signal));
+      return message?.offsetMessageId === request.id.toUpperCase() ? message : null;
     },
     async getMessageStorage(position, options) {
       return (await pages()).getMessageStorage(backend, position, options?.signal);

@@ -8,6 +8,7 @@ import type {
   GroupDiagnosisOptions,
 } from "../diagnosis-types.js";
 import type { Message, QueueRef } from "../types.js";
+import type { BrokerHistory, DepartedBroker } from "./reports.js";
 import type {
   ConsumerGroup,
   DeferredMessage,
@@ -22,6 +23,7 @@ import type {
   User,
 } from "./results.js";
 
+export type * from "./reports.js";
 export type * from "./results.js";
 
 /**
@@ -42,6 +44,15 @@ export interface Operator {
   ): Promise<PartialResult & { readonly changes: readonly string[] }>;
   /** Checks the whole cluster, as `skylark status` does. */
   diagnose(options?: DiagnosisOptions): Promise<ClusterDiagnosis>;
+
+  /** Reads the settings that are in force on the broker at `address`. */
+  getBrokerSettings(address: string, options?: OperatorOptions): Promise<Readonly<Record<string, string>>>;
+  /** Changes settings of the broker at `address`, as `skylark admin updateBrokerConfig -b` does. */
+  updateBrokerSettings(address: string, settings: Readonly<Record<string, string>>): Promise<ChangeResult>;
+  /** Reads the recent traffic and events of the broker at `address`. Rejects on Apache's broker. */
+  getBrokerHistory(address: string, options?: BrokerHistoryOptions): Promise<BrokerHistory>;
+  /** Lists the brokers that have left the cluster and are not retired. Rejects on Apache's NameServer. */
+  listDepartedBrokers(options?: OperatorOptions): Promise<readonly DepartedBroker[]>;
 
   /** Describes a topic. The result has no `brokers` if the topic does not exist. */
   describeTopic(topic: string, options?: OperatorOptions): Promise<TopicDescription>;
@@ -127,6 +138,8 @@ export interface Operator {
   listMessages(topic: string, options?: MessageOptions): Promise<MessagePage>;
   /** Reads one message. Resolves with null if the queue has no message at that offset. */
   getMessage(position: MessagePosition, options?: OperatorOptions): Promise<StoredMessage | null>;
+  /** Reads the message that has this `offsetMessageId`. Resolves with null if no broker returns it. */
+  getMessageById(offsetMessageId: string, options?: OperatorOptions): Promise<StoredMessage | null>;
   /** Reads a message's ConsumeQueue entry, record, neighbors and replicas. Needs `Get` on the topic. Resolves with null like `getMessage`. */
   getMessageStorage(position: MessagePosition, options?: OperatorOptions): Promise<MessageStorage | null>;
   /** Finds the messages with a key or ID that have not reached their topic. Needs `Get` on the cluster. */
@@ -192,6 +205,12 @@ export interface PartialResult {
 export interface ChangeResult extends PartialResult {
   /** The names of the servers that have the change. */
   readonly servers: readonly string[];
+}
+
+/** The options of `getBrokerHistory`. */
+export interface BrokerHistoryOptions extends OperatorOptions {
+  /** Returns only the samples and events after this time. */
+  readonly since?: Date | undefined;
 }
 
 /** The contents of a file for `skylark apply`. Each field maps names to definitions. */

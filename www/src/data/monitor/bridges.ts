@@ -1,6 +1,6 @@
 // Combines the brokers' reports about bridges.
 
-import type { Bridge, BridgedTopic } from "./reports.ts";
+import type { BridgedTopic, ReportedBridge } from "skylark-mq/admin";
 
 /** The prefix of a bridge's consumer group, which has offsets but never a consumer. */
 export const BRIDGE_GROUP_PREFIX = "SKYLARK_BRIDGE_";
@@ -9,8 +9,8 @@ export const BRIDGE_GROUP_PREFIX = "SKYLARK_BRIDGE_";
 const FAULTS = ["stopped", "conflict", "paused", "offline"] as const;
 
 /** Returns each bridge once. A bridge reports to every master, so a master that it cannot reach has an outdated report. */
-export function mergeBridges(reports: readonly Bridge[]): readonly Bridge[] {
-  const bridges = new Map<string, Bridge>();
+export function mergeBridges(reports: readonly ReportedBridge[]): readonly ReportedBridge[] {
+  const bridges = new Map<string, ReportedBridge>();
   for (const bridge of reports) {
     const known = bridges.get(bridge.name);
     if (known === undefined || worstTopic(known)?.state === "stopped") bridges.set(bridge.name, bridge);
@@ -24,7 +24,7 @@ export function bridgeGroups(bridges: readonly { readonly name: string }[]): Rea
 }
 
 /** Returns the topic with the most severe fault, if any topic has one. */
-export function worstTopic({ topics }: Bridge): BridgedTopic | undefined {
+export function worstTopic({ topics }: ReportedBridge): BridgedTopic | undefined {
   return FAULTS.flatMap((fault) => topics.filter(({ state }) => state === fault))[0];
 }
 

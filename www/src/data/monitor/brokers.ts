@@ -1,6 +1,6 @@
 // Combines what the NameServer and the brokers report into one list of brokers, including those that are down.
 
-import type { Bridge, DepartedBroker, Replication, ReportedMember } from "./reports.ts";
+import type { DepartedBroker, Replication, ReportedBridge, ReportedMember } from "skylark-mq/admin";
 
 /** One poll of a registered broker. */
 export interface Reading {
@@ -17,7 +17,7 @@ export interface Reading {
   readonly silentSince?: number | undefined;
   /** Null for a broker that does not report it, such as Apache's. */
   readonly replication: Replication | null;
-  readonly bridges?: readonly Bridge[];
+  readonly bridges?: readonly ReportedBridge[];
 }
 
 /** One broker process. */

@@ -1,13 +1,19 @@
 // Reads a cluster's state. One collector serves one cluster, across reconnections. Collecting changes nothing in it.
 
 import { type BrokerRef, type Client, RefusedError } from "skylark-mq";
-import type { Commands, DeadLetterCounts, DiagnosedGroup, PartialResult } from "skylark-mq/admin";
+import type {
+  BrokerHistory,
+  Commands,
+  DeadLetterCounts,
+  DepartedBroker,
+  DiagnosedGroup,
+  PartialResult,
+} from "skylark-mq/admin";
 import { describe, describeFailures, reasonOf, type Session } from "../session.ts";
 import { isSystemTopic } from "../system-topics.ts";
 import { infoNumber, type Reading } from "./brokers.ts";
 import { type ClusterEvent, mergeEvents } from "./events.ts";
 import { History } from "./history.ts";
-import type { BrokerHistory, DepartedBroker } from "./reports.ts";
 
 /** The number of topics whose offsets one round reads from brokers that do not report them all at once. */
 const TOPICS_PER_ROUND = 20;
@@ -179,7 +185,7 @@ export class Collector {
   async #departed(commands: Commands): Promise<readonly DepartedBroker[] | null> {
     if (!this.#namesrvReports) return null;
     try {
-      return (await commands.run("departedBrokers", {}, { note: () => undefined })) as readonly DepartedBroker[];
+      return await commands.operator.listDepartedBrokers();
     } catch (error) {
       this.#namesrvReports = !isUnsupported(error);
       return null;
@@ -213,9 +219,8 @@ export class Collector {
     const reportedAt = this.#reportedAt.get(address);
     if (commands !== null && reportedAt !== null) {
       try {
-        const flags = { brokerAddr: address, timestamp: reportedAt ? reportedAt - HISTORY_OVERLAP_MS : 0 };
-        const history = commands.run("brokerHistory", flags, { note: () => undefined });
-        report = (await Promise.race([history, unregistered])) as BrokerHistory;
+        const since = new Date(reportedAt ? reportedAt - HISTORY_OVERLAP_MS : 0);
+        report = await Promise.race([commands.operator.getBrokerHistory(address, { since }), unregistered]);
         this.#reportedAt.set(address, report.now);
         const events = report.events.map((event) => ({
           ...event,

@@ -1,6 +1,6 @@
 // The cluster's recent events, merged from all servers.
 
-import type { ReportedEvent } from "./reports.ts";
+import type { ReportedEvent } from "skylark-mq/admin";
 
 export interface ClusterEvent extends Omit<ReportedEvent, "kind"> {
   /** The page adds "brokerDown", and "master" for a failover of brokers that report no events. */

@@ -4,7 +4,7 @@
 // samples. For other brokers, and for the topics and groups that a report omits, the page derives samples from the
 // counters that it polls.
 
-import type { ReportedSample } from "./reports.ts";
+import type { ReportedSample } from "skylark-mq/admin";
 
 export const INTERVAL_MS = 5_000;
 const RETENTION_MS = 3_600_000;

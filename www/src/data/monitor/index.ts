@@ -1,7 +1,7 @@
 // The live state of the connected cluster. All views read the same samples, so their figures agree.
 
 import { ConnectionError, RefusedError } from "skylark-mq";
-import type { DiagnosedGroup, PartialResult, Problem } from "skylark-mq/admin";
+import type { DiagnosedGroup, PartialResult, Problem, ReportedBridge } from "skylark-mq/admin";
 import { type Accessor, createEffect, createMemo, createSignal, on, onCleanup } from "solid-js";
 import { isAuthenticationError } from "../connection/server.ts";
 import { repeat } from "../poll.ts";
@@ -12,7 +12,6 @@ import { type BrokerState, Collector, type GroupState } from "./collector.ts";
 import { addRates, type EdgeSummary } from "./edges.ts";
 import type { ClusterEvent } from "./events.ts";
 import { type History, INTERVAL_MS, mean, type SeriesKey } from "./history.ts";
-import type { Bridge } from "./reports.ts";
 
 export interface TopicSummary {
   readonly name: string;
@@ -44,7 +43,7 @@ export interface Monitor {
   readonly staleSince: Accessor<number | null>;
   readonly replicaSets: Accessor<readonly ReplicaSet[]>;
   readonly nodes: Accessor<readonly BrokerNode[]>;
-  readonly bridges: Accessor<readonly Bridge[]>;
+  readonly bridges: Accessor<readonly ReportedBridge[]>;
   /** The edges that report to this cluster, sorted by name. Null until they have been read. */
   readonly edges: Accessor<readonly EdgeSummary[] | null>;
   /** Why some or all edges are missing, or "". */

@@ -26,12 +26,12 @@ export function Enforcement(): JSX.Element {
   const brokers = poll(
     session,
     () => masters().reduce((key, { address }) => `${key} ${address}`, "") || null,
-    (commands) =>
+    ({ operator }) =>
       Promise.all(
-        masters().map(async ({ name, address }) => {
-          const read = commands.run("getBrokerConfig", { brokerAddr: address }, { note: () => undefined });
-          return { name, settings: (await read.catch(() => ({}))) as Readonly<Record<string, unknown>> };
-        }),
+        masters().map(async ({ name, address }) => ({
+          name,
+          settings: await operator.getBrokerSettings(address).catch((): Record<string, string> => ({})),
+        })),
       ),
     POLL_MS,
   );

@@ -30,7 +30,7 @@ export function Settings(props: { readonly set: ReplicaSet; readonly node: Broke
   const settings = poll(
     session,
     () => props.node.address,
-    async (commands, brokerAddr) => (await commands.run("getBrokerConfig", { brokerAddr })) as Record<string, unknown>,
+    ({ operator }, address, signal) => operator.getBrokerSettings(address, { signal }),
     10_000,
   );
   return (
@@ -131,7 +131,7 @@ function EditSetting(props: {
     (RETENTION_SETTINGS.includes(key) && (before === "default" || Number(value()) < Number(before))) ||
     (key === "cleanFileForciblyEnable" && value() === "true");
   const save = async (): Promise<void> => {
-    await (await session.commands()).run("updateBrokerConfig", { brokerAddr: props.address, key, value: value() });
+    await (await session.commands()).operator.updateBrokerSettings(props.address, { [key]: value() });
     toast(s().saved(key));
     props.onSaved();
   };

@@ -4,13 +4,12 @@
 // A card keeps its slot from one model to the next, unless an item in worse health needs it. Groups without consumers
 // have a zone of their own, so that they never displace a running group.
 
-import type { EdgeHealth, Problem, ProducerList } from "skylark-mq/admin";
+import type { EdgeHealth, Problem, ProducerList, ReportedBridge } from "skylark-mq/admin";
 import { bridgeGroups, centerTopic, localTopic, worstTopic } from "../../data/monitor/bridges.ts";
 import type { ReplicaSet } from "../../data/monitor/brokers.ts";
 import { EDGE_HEALTHS, EDGE_TONES, type EdgeSummary, edgeId, edgeRoute } from "../../data/monitor/edges.ts";
 import type { SeriesKey } from "../../data/monitor/history.ts";
 import type { GroupSummary } from "../../data/monitor/index.ts";
-import type { Bridge } from "../../data/monitor/reports.ts";
 import { groupRoute, type Route, topicRoute } from "../../data/route-format.ts";
 import type { Settings } from "../../lab/run.ts";
 import type { Health } from "../../ui/diagram/model.ts";
@@ -36,7 +35,7 @@ export interface Snapshot {
   readonly producers: ProducerList["producers"];
   readonly groups: readonly GroupSummary[];
   readonly edges: readonly EdgeSummary[];
-  readonly bridges: readonly Bridge[];
+  readonly bridges: readonly ReportedBridge[];
   readonly issues: readonly Problem[];
   /** The chosen topic, and the group whose consumers are shown. */
   readonly topic?:
@@ -67,7 +66,7 @@ export type Card = {
     }
   | { readonly kind: "edge"; readonly edge: EdgeSummary }
   | { readonly kind: "fleet"; readonly status: EdgeHealth; readonly edges: readonly EdgeSummary[] }
-  | { readonly kind: "bridge"; readonly bridge: Bridge }
+  | { readonly kind: "bridge"; readonly bridge: ReportedBridge }
   | { readonly kind: "more"; readonly rest: readonly Card[]; readonly troubled: number }
 );
 

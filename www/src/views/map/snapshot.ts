@@ -44,10 +44,7 @@ export function createSnapshot(): LiveSnapshot {
   const namesrvs = poll(
     session,
     () => (anyBroker() ? true : null),
-    async (commands) => {
-      const settings = (await commands.run("getBrokerConfig", { brokerAddr: anyBroker() })) as { namesrvAddr?: string };
-      return settings.namesrvAddr?.match(/[^;\s]+/g);
-    },
+    async ({ operator }) => (await operator.getBrokerSettings(anyBroker() ?? "")).namesrvAddr?.match(/[^;\s]+/g),
     NAMESRVS_POLL_MS,
   );
 

@@ -37,14 +37,9 @@ export function SearchResults(props: {
 }): JSX.Element {
   const { session, monitor } = useCluster();
   const { topic } = props;
-  const findByOffsetId = async (topic: string, signal: AbortSignal): Promise<Matches | null> => {
-    const commands = await session.commands();
-    const found = await commands.run("queryMsgById", { topic, msgId: props.text });
-    const record = found as { topic: string; storeHost: string; queueId: number; queueOffset: number };
-    const broker = monitor.nodes().find(({ address }) => address === record.storeHost)?.name ?? "";
-    const position = { queue: { topic: record.topic, broker, id: record.queueId }, offset: record.queueOffset };
-    const message = await commands.operator.getMessage(position, { signal });
-    if (message?.offsetMessageId !== props.text.toUpperCase()) return null;
+  const findByOffsetId = async (signal: AbortSignal): Promise<Matches | null> => {
+    const message = await (await session.commands()).operator.getMessageById(props.text, { signal });
+    if (message === null) return null;
     return { rows: [summarize(message)], searched: 1, total: 1, isTruncated: false, failures: [] };
   };
   const task = createTask<Matches>(
@@ -56,7 +51,7 @@ export function SearchResults(props: {
       const topics = topic === undefined ? all.map(({ name }) => name) : [topic];
       if (topics[0] !== undefined && OFFSET_MESSAGE_ID.test(props.text)) {
         // A producer's message ID looks the same. It fails here, and the search below finds it.
-        const matches = await findByOffsetId(topics[0], signal).catch(() => null);
+        const matches = await findByOffsetId(signal).catch(() => null);
         if (matches && (topic ?? matches.rows[0]?.queue.topic) === matches.rows[0]?.queue.topic) return report(matches);
       }
       await searchTopics(client, topics, props.text, report, signal);

@@ -1,9 +1,9 @@
 // The state of each topic that a bridge copies.
 
+import type { BridgedTopic, ReportedBridge } from "skylark-mq/admin";
 import { Index, type JSX, Show } from "solid-js";
 import { useCluster } from "../../data/context.ts";
 import { causeOf, isUp, localTopic } from "../../data/monitor/bridges.ts";
-import type { Bridge, BridgedTopic } from "../../data/monitor/reports.ts";
 import { href, topicRoute } from "../../data/route.ts";
 import { f } from "../../i18n/index.ts";
 import { Badge, escapeControls, UserText } from "../../ui/display.tsx";
@@ -80,7 +80,7 @@ export default function Bridges(): JSX.Element {
 }
 
 export function BridgedTopics(props: {
-  readonly bridge: Pick<Bridge, "name" | "topics">;
+  readonly bridge: Pick<ReportedBridge, "name" | "topics">;
   /** Returns the topic that a row links to. */
   readonly topicOf: (topic: BridgedTopic) => string;
 }): JSX.Element {

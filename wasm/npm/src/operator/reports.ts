@@ -1,6 +1,8 @@
-// The results of the admin commands `brokerHistory` and `departedBrokers`, which only Skylark's servers support.
-// All times are Unix ms.
+// The results of `getBrokerHistory` and `listDepartedBrokers`, in the form in which the servers report them.
 
+import type { BridgedTopic } from "../bridge/types.js";
+
+/** A broker's traffic in one interval. */
 export interface ReportedSample {
   /** The end of the interval. */
   readonly at: number;
@@ -13,6 +15,7 @@ export interface ReportedSample {
   readonly truncated: boolean;
 }
 
+/** An event on a broker. */
 export interface ReportedEvent {
   readonly at: number;
   readonly kind:
@@ -42,6 +45,7 @@ export interface ReportedEvent {
   readonly detail: string;
 }
 
+/** A replica, as a broker sees it. */
 export interface ReportedMember {
   readonly id: string;
   readonly address: string | null;
@@ -52,6 +56,7 @@ export interface ReportedMember {
   readonly lastContactAt: number | null;
 }
 
+/** A broker's mode of replication, and its replicas. */
 export interface Replication {
   readonly mode: "none" | "async" | "sync" | "raft";
   readonly nodeId: string | null;
@@ -60,25 +65,14 @@ export interface Replication {
   readonly members: readonly ReportedMember[];
 }
 
-export interface BridgedTopic {
-  readonly direction: "out" | "in";
-  readonly source: string;
-  readonly destination: string;
-  readonly state: "synced" | "copying" | "connecting" | "offline" | "paused" | "conflict" | "stopped";
-  readonly lag?: number;
-  readonly ageMs?: number;
-  readonly error?: string;
-  readonly copied: number;
-  readonly deadLettered: number;
-  readonly lost: number;
-}
-
-export interface Bridge {
+/** A bridge that runs in a broker. */
+export interface ReportedBridge {
   readonly name: string;
   readonly remote: string;
   readonly topics: readonly BridgedTopic[];
 }
 
+/** A broker's recent past. All times in it are Unix ms on the broker's clock. */
 export interface BrokerHistory {
   readonly now: number;
   readonly startedAt: number;
@@ -87,7 +81,7 @@ export interface BrokerHistory {
   readonly topics: Readonly<Record<string, readonly [queues: number, messages: number, end: number]>>;
   readonly replication: Replication;
   /** Absent if there are none. */
-  readonly bridges?: readonly Bridge[];
+  readonly bridges?: readonly ReportedBridge[];
 }
 
 /** A broker that was registered with the NameServer and no longer is. */
@@ -96,5 +90,6 @@ export interface DepartedBroker {
   readonly name: string;
   readonly id: number;
   readonly address: string;
+  /** The time at which it left, in Unix ms. */
   readonly at: number;
 }
