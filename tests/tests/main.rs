@@ -6,6 +6,8 @@
 
 mod address_space;
 mod admin;
+#[cfg(target_os = "linux")]
+mod apply_batches;
 mod backup;
 mod bridge;
 mod cases;

@@ -136,21 +136,31 @@ impl Invocation {
         Err(CommandError::Failed("no running master has the cluster's catalog; see `skylark status`".into()))
     }
 
-    /// Makes the broker at `address` apply `request` to the whole cluster. Returns the version that has the change.
-    pub(crate) async fn change_catalog(&self, address: &str, request: &Request<'_>) -> Result<i64, CommandError> {
-        let frame = sign::request(request, RequestId(0), false, None);
-        let wrapped = Request::Catalog(CatalogRequest::Change { frame: Body(&frame) });
+    /// Makes the broker at `address` apply independent `requests` to the whole cluster. Returns the result of each, and the
+    /// version that has the changes.
+    pub(crate) async fn change_catalog(
+        &self,
+        address: &str,
+        requests: &[Request<'_>],
+    ) -> Result<(Vec<Result<(), CommandError>>, i64), CommandError> {
+        let frames: Vec<_> = requests.iter().map(|request| sign::request(request, RequestId(0), false, None)).collect();
+        let wrapped = requests.iter().zip(&frames).map(|(request, frame)| match request {
+            Request::Catalog(request) => Request::Catalog(*request),
+            _ => Request::Catalog(CatalogRequest::Change { frame: Body(frame) }),
+        });
+        let wrapped: Vec<_> = wrapped.collect();
         let before = self.catalog_status(address, "", None).await?.stamp.version;
-        match self.send_change(address, if let Request::Catalog(_) = request { request } else { &wrapped }).await {
-            Err(CommandError::Refused(code, reason, text)) => Err(CommandError::Refused(
-                code,
-                reason,
-                text.replacen(request_name(wrapped.code()), request_name(request.code()), 1),
-            )),
-            Err(error) => Err(error),
-            // The change may have replaced the caller's own password.
-            Ok(_) => Ok(self.catalog_status(address, "", None).await.map_or(before + 1, |status| status.stamp.version)),
+        let mut results = self.send_changes(address, &wrapped).await?;
+        for ((result, request), wrapped) in results.iter_mut().zip(requests).zip(&wrapped) {
+            if let Err(CommandError::Refused(.., text)) = result {
+                *text = text.replacen(request_name(wrapped.code()), request_name(request.code()), 1);
+            }
         }
+        if results.iter().all(Result::is_err) {
+            return Ok((results, before));
+        }
+        // A change may have replaced the caller's own password.
+        Ok((results, self.catalog_status(address, "", None).await.map_or(before + 1, |status| status.stamp.version)))
     }
 
     pub(crate) fn note_catch_up(&self, server: &str) {

@@ -236,11 +236,27 @@ impl FanOut {
         address: &str,
         request: &Request<'_>,
     ) -> Result<(), CommandError> {
-        if self.writers.iter().any(|writer| writer == address) {
-            self.version.set(Some(cmd.change_catalog(address, request).await?));
-            return Ok(());
+        self.send_all(cmd, address, std::slice::from_ref(request)).await?.into_iter().collect()
+    }
+
+    /// Sends independent requests to a target at once, and returns the result of each.
+    pub(crate) async fn send_all(
+        &self,
+        cmd: &Invocation,
+        address: &str,
+        requests: &[Request<'_>],
+    ) -> Result<Vec<Result<(), CommandError>>, CommandError> {
+        if self.writers.iter().all(|writer| writer != address) {
+            return cmd.send_changes(address, requests).await;
         }
-        cmd.send_change(address, request).await.map(drop)
+        let (results, version) = cmd.change_catalog(address, requests).await?;
+        self.version.set(Some(version));
+        Ok(results)
+    }
+
+    /// Returns the target if a change needs no other server.
+    pub(crate) fn sole_target(&self) -> Option<&Target> {
+        self.targets.first().filter(|_| self.targets.len() == 1 && self.missed.is_empty())
     }
 
     /// Records that the change did not reach a server.

@@ -51,6 +51,17 @@ impl CatalogCopy {
     }
 }
 
+/// Encodes the row that defines an item. The first value becomes the definition.
+pub(super) fn definition(kind: Kind, name: &str, values: Vec<(&Broker, Text)>) -> Vec<u8> {
+    let definition = values.first().map(|(_, value)| value.clone());
+    let entry = |(broker, value): (&Broker, Text)| Entry {
+        broker: broker.name.clone(),
+        value: Some(value),
+        ..Entry::default()
+    };
+    Row { definition, entries: values.into_iter().map(entry).collect(), ..Row::new(kind, name) }.encode()
+}
+
 impl Cluster {
     /// Returns the cluster's catalog, if it has one. A failed lookup is recorded as a failure.
     pub async fn catalog(&self) -> Option<CatalogView> {
@@ -147,17 +158,14 @@ impl Cluster {
         view.absent().filter_map(host).collect()
     }
 
-    /// Records the result of a cluster-wide change. The first value becomes the definition. Returns whether it succeeded.
+    /// Records the result of a cluster-wide change. Returns whether it succeeded.
     pub(super) async fn define(&self, kind: Kind, name: &str, values: Vec<(&Broker, Text)>) -> bool {
         let Some(view) = self.shared_catalog().await else { return false };
-        let definition = values.first().map(|(_, value)| value.clone());
-        let entry = |(broker, value): (&Broker, Text)| Entry {
-            broker: broker.name.clone(),
-            value: Some(value),
-            ..Entry::default()
-        };
-        let row = Row { definition, entries: values.into_iter().map(entry).collect(), ..Row::new(kind, name) }.encode();
-        self.write_or_record(&view, &Request::Catalog(CatalogRequest::Define { row: Body(&row) })).await
+        self.write_or_record(
+            &view,
+            &Request::Catalog(CatalogRequest::Define { row: Body(&definition(kind, name, values)) }),
+        )
+        .await
     }
 
     /// Sends a deletion to the catalog if a broker that has the item is down. Returns `false` if that fails.
@@ -177,10 +185,16 @@ impl Cluster {
 
     /// Sends a change to the owner, and waits until the NameServers and the masters have it.
     async fn write_catalog(&self, owner: &str, request: &Request<'_>) -> Result<()> {
-        let version = self.cmd.change_catalog(owner, request).await?;
+        self.write_all_to_catalog(owner, std::slice::from_ref(request)).await
+    }
+
+    /// Like [`Self::write_catalog`], for independent changes that the owner can save together.
+    pub(super) async fn write_all_to_catalog(&self, owner: &str, requests: &[Request<'_>]) -> Result<()> {
+        let (results, version) = self.cmd.change_catalog(owner, requests).await?;
+        results.into_iter().collect::<Result<()>>()?;
         let cluster = self.registered.first().map_or("", |broker| &broker.cluster);
         // A retired broker no longer follows the catalog.
-        let retired = if let Request::Namesrv(Namesrv::ForgetBroker { broker }) = request { *broker } else { "" };
+        let retired = if let [Request::Namesrv(Namesrv::ForgetBroker { broker })] = requests { *broker } else { "" };
         let followers = self.registered.iter().filter(|broker| broker.name != retired);
         let masters = followers.filter_map(|broker| Some((&*broker.name, broker.master()?)));
         for (name, address) in self.namesrvs.iter().map(|address| (&**address, &**address)).chain(masters) {

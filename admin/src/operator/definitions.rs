@@ -49,6 +49,11 @@ pub(super) struct Policy {
 }
 
 impl Definitions {
+    /// Returns the number of topics, groups and users.
+    pub fn entries(&self) -> usize {
+        self.topics.len() + self.groups.len() + self.users.len()
+    }
+
     /// Parses a file's contents, and reads the passwords from `variables`.
     pub fn parse(text: &str, variables: Variables<'_>) -> std::result::Result<Self, CommandError> {
         let parse = || -> Parsed<Self> {

@@ -41,6 +41,21 @@ impl GroupChange {
             ..config.clone()
         }
     }
+
+    /// Returns the updates that apply the change to each broker's settings of `group`.
+    pub(super) fn plan(
+        &self,
+        group: &str,
+        configs: Vec<(&Broker, Option<GroupConfig>)>,
+        create: bool,
+    ) -> Vec<GroupUpdate> {
+        let template = configs.iter().find_map(|(_, config)| config.clone()).unwrap_or_else(|| GroupConfig::new(group));
+        let updates = configs.into_iter().filter(|(_, before)| create || before.is_some()).map(|(broker, before)| {
+            let after = self.apply(before.as_ref().unwrap_or(&template));
+            GroupUpdate { broker: broker.clone(), before, after }
+        });
+        updates.collect()
+    }
 }
 
 /// The planned change of a consumer group on one broker.
@@ -58,6 +73,12 @@ fn signed_attributes(mut attributes: Vec<(String, String)>) -> Vec<(String, Stri
         name.insert(0, if value.is_empty() { '-' } else { '+' });
     }
     attributes
+}
+
+/// Encodes a group's settings for a request, which carries only the attributes that change.
+pub(super) fn encode_update(before: Option<&GroupConfig>, after: &GroupConfig) -> Vec<u8> {
+    let changed = changed_attributes(before.map_or(&[], |old| &old.attributes), &after.attributes);
+    GroupConfig { attributes: signed_attributes(changed), ..after.clone() }.encode()
 }
 
 impl Cluster {
@@ -90,12 +111,7 @@ impl Cluster {
         }
         let mut configs = self.on_each(find).await;
         configs.extend(absent.iter().map(|(broker, config)| (broker, config.clone())));
-        let template = configs.iter().find_map(|(_, config)| config.clone()).unwrap_or_else(|| GroupConfig::new(group));
-        let updates = configs.into_iter().filter(|(_, before)| create || before.is_some()).map(|(broker, before)| {
-            let after = change.apply(before.as_ref().unwrap_or(&template));
-            GroupUpdate { broker: broker.clone(), before, after }
-        });
-        updates.collect()
+        change.plan(group, configs, create)
     }
 
     /// Applies planned updates, and returns those that succeeded.
@@ -136,9 +152,7 @@ impl Cluster {
 
     /// Creates or replaces a group on one broker.
     pub async fn put_group(&self, broker: &Broker, before: Option<&GroupConfig>, after: &GroupConfig) -> Result<()> {
-        // A request carries only the attributes that change.
-        let changed = changed_attributes(before.map_or(&[], |old| &old.attributes), &after.attributes);
-        let config = GroupConfig { attributes: signed_attributes(changed), ..after.clone() }.encode();
+        let config = encode_update(before, after);
         self.change(broker, &Request::Group(Group::Update { config: Body(&config) })).await
     }
 }

@@ -36,7 +36,6 @@ mod user_change;
 
 use std::cell::RefCell;
 
-use futures::future::{FutureExt as _, LocalBoxFuture};
 use skylark_core::ordered::OrdMap;
 use skylark_core::wire::body::catalog::Kind;
 use skylark_core::wire::body::{BrokerData, TopicRoute, placement};
@@ -49,6 +48,7 @@ use crate::Result;
 pub use crate::discovery::reads::parse_records;
 use crate::discovery::reads::route_request;
 use crate::discovery::{Registry, no_brokers};
+pub(crate) use crate::transport::join_all;
 use crate::{AdminResponse, CommandError, Invocation};
 pub use broker_settings::BrokerSetting;
 pub use catalog::CatalogCopy;
@@ -322,18 +322,6 @@ impl Cluster {
     pub async fn has_route(&self, topic: &str) -> bool {
         !merged_route(&self.cmd, &self.cmd.namesrvs, topic).await.brokers.is_empty()
     }
-}
-
-/// Runs futures concurrently, and returns their outputs in order. Boxing them lets all callers share one instance of
-/// `futures::future::join_all`, which keeps the wasm module small.
-pub(crate) async fn join_all<T>(futures: impl Iterator<Item = impl Future<Output = T>>) -> Vec<T> {
-    let mut slots: Vec<_> = futures.map(|future| (Some(future), None)).collect();
-    let mut tasks: Vec<LocalBoxFuture<'_, ()>> = Vec::new();
-    for (future, output) in &mut slots {
-        tasks.extend(future.take().map(|future| future.map(|value| *output = Some(value)).boxed_local()));
-    }
-    futures::future::join_all(tasks).await;
-    slots.into_iter().filter_map(|(_, output)| output).collect()
 }
 
 /// Returns the attributes that differ between `old` and `new`. A removed attribute has an empty value.

@@ -3,7 +3,10 @@
 //! A server keeps one ACL entry per resource, and a request replaces the whole entry. A grant or revocation therefore
 //! reads the entry on each server and changes only the given actions.
 
+use std::ops::Range;
+
 use serde_json::{Value, json};
+use skylark_core::ordered::OrdMap;
 use skylark_core::sorted::sort;
 use skylark_core::wire::request::{Auth, Body, Request};
 
@@ -46,6 +49,16 @@ pub enum PermissionChange {
     Set { actions: Vec<String>, is_allowed: bool },
     /// Removes actions, and an entry once it has none left.
     Revoke { actions: Vec<String> },
+}
+
+impl Permission {
+    /// Returns the body of the request that gives `subject` this entry.
+    pub(super) fn encode(&self, subject: &str) -> String {
+        let Self { resource, actions, is_allowed, source_ips, .. } = self;
+        let decision = if *is_allowed { "Allow" } else { "Deny" };
+        let entry = json!({ "resource": resource, "actions": actions, "sourceIps": source_ips, "decision": decision });
+        json!({ "subject": subject, "policies": [{ "policyType": "Custom", "entries": [entry] }] }).to_string()
+    }
 }
 
 impl PermissionChange {
@@ -124,6 +137,8 @@ pub(super) async fn read_users(cmd: &Invocation, address: &str, name: Option<&st
     let users = objects(&cmd.request(address, &Request::Auth(Auth::ListUsers { filter: name })).await?)?;
     let acls =
         objects(&cmd.request(address, &Request::Auth(Auth::ListAcls { subjects: name, resources: None })).await?)?;
+    let mut by_subject = OrdMap::new();
+    by_subject.extend(acls.iter().map(|acl| (acl["subject"].as_str().unwrap_or_default(), acl)));
     let users = users.iter().filter(|user| name.is_none_or(|name| user["username"] == name)).map(|user| {
         let has = |key: &str, value: &str| user[key].as_str().is_some_and(|is| is.eq_ignore_ascii_case(value));
         let name = user["username"].as_str().unwrap_or_default();
@@ -132,16 +147,23 @@ pub(super) async fn read_users(cmd: &Invocation, address: &str, name: Option<&st
             name: name.into(),
             is_super: has("userType", "Super"),
             is_enabled: !has("userStatus", "disable"),
-            permissions: acls.iter().find(|acl| acl["subject"] == subject).map(permissions).unwrap_or_default(),
+            permissions: by_subject.get(&*subject).copied().map(permissions).unwrap_or_default(),
         }
     });
     Ok(users.collect())
 }
 
+/// Returns the positions of a user in `variants`, which is sorted by name.
+pub(super) fn variants_of(variants: &[(User, Vec<String>)], name: &str) -> Range<usize> {
+    variants.partition_point(|(user, _)| *user.name < *name)..variants.partition_point(|(user, _)| *user.name <= *name)
+}
+
 /// Records that `server` has `users`, and keeps `variants` sorted by name.
 pub(super) fn add_variants(variants: &mut Vec<(User, Vec<String>)>, users: Vec<User>, server: &str) {
+    let sorted = variants.len();
     for user in users {
-        match variants.iter_mut().find(|(known, _)| *known == user) {
+        let same_name = variants_of(&variants[..sorted], &user.name);
+        match variants[same_name].iter_mut().find(|(known, _)| *known == user) {
             Some((_, servers)) => servers.push(server.into()),
             None => variants.push((user, vec![server.into()])),
         }
@@ -248,12 +270,7 @@ impl Invocation {
             changes.extend((after.as_ref() != before).then_some((resource, after)));
         }
         for (resource, after) in &changes {
-            let body = after.as_ref().map(|Permission { actions, is_allowed, source_ips, .. }| {
-                let decision = if *is_allowed { "Allow" } else { "Deny" };
-                let entry =
-                    json!({ "resource": resource, "actions": actions, "sourceIps": source_ips, "decision": decision });
-                json!({ "subject": subject, "policies": [{ "policyType": "Custom", "entries": [entry] }] }).to_string()
-            });
+            let body = after.as_ref().map(|entry| entry.encode(subject));
             let request = match &body {
                 Some(body) => Auth::CreateAcl { subject, policies: Body(body.as_bytes()) },
                 None => Auth::DeleteAcl { subject, kind: None, resource: Some(resource) },

@@ -1,15 +1,16 @@
 //! The context in which a command sends its requests.
 //!
-//! Invariant: every request that modifies state goes through `Invocation::send_change`, so a dry run sends none of
-//! them.
+//! Invariant: every request that modifies state goes through `Invocation::send_change` or `send_changes`, so a dry run
+//! sends none of them.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use skylark_core::ids::RequestId;
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::Request;
-use skylark_core::wire::sign::Credentials;
+use skylark_core::wire::sign::{self, Credentials};
 
 use super::{AdminResponse, Transport};
 use crate::CommandError;
@@ -101,6 +102,28 @@ impl Invocation {
             return Ok(None);
         }
         self.request_raw(address, request).await?.into_result().map(Some)
+    }
+
+    /// Sends independent changes at once, so that the server can save them together. Returns the result of each.
+    pub(crate) async fn send_changes(
+        &self,
+        address: &str,
+        requests: &[Request<'_>],
+    ) -> Result<Vec<Result<(), CommandError>>, CommandError> {
+        if self.dry_run || requests.len() < 2 {
+            let mut results = Vec::new();
+            for request in requests {
+                results.push(self.send_change(address, request).await.map(drop));
+            }
+            return Ok(results);
+        }
+        let failed = |reason: String| super::no_response(&*self.transport, address, &reason);
+        let sign = |(request, id)| sign::request(request, RequestId(id), false, self.credentials.as_ref());
+        let frames = requests.iter().zip(0..).map(sign).collect();
+        let responses = self.transport.exchange_all(address, frames).await.map_err(failed)?;
+        let decode =
+            |(request, bytes)| super::decode_response(address, request, bytes).map_err(failed)?.into_result().map(drop);
+        Ok(requests.iter().zip(responses).map(decode).collect())
     }
 
     pub(crate) fn note(&self, message: impl Into<String>) {

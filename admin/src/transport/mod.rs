@@ -4,7 +4,7 @@ mod invocation;
 
 use std::time::Duration;
 
-use futures::future::LocalBoxFuture;
+use futures::future::{FutureExt as _, LocalBoxFuture};
 use skylark_core::ids::RequestId;
 use skylark_core::wire::codes::{Code, REQUESTS, VERSION_MAPPINGS};
 use skylark_core::wire::frame::{Frame, Frames, MAX_FRAME};
@@ -22,7 +22,10 @@ const FIELDS: [&str; 8] =
     ["wipeTopicCount", "addTopicCount", "value", "nextBeginOffset", "offset", "timestamp", "sources", TUNNELED];
 
 /// The response frame of an exchange, or an error message.
-pub type Exchange<'a> = LocalBoxFuture<'a, Result<Vec<u8>, String>>;
+pub type Exchange<'a, T = Vec<u8>> = LocalBoxFuture<'a, Result<T, String>>;
+
+/// The number of concurrent changes that do not hold a broker's other clients up for long.
+pub const MIN_WINDOW: usize = 32;
 
 /// The I/O of the commands. They use it as a trait object, so that a program with several transports has one copy of them.
 pub trait Transport {
@@ -39,6 +42,20 @@ pub trait Transport {
     /// connections must do neither for this one.
     fn exchange_isolated<'a>(&'a self, address: &'a str, frame: Vec<u8>) -> Exchange<'a> {
         self.exchange(address, frame)
+    }
+
+    /// Sends frames without waiting for each response, and returns the responses in the same order. The request ID of each
+    /// frame is its index.
+    fn exchange_all<'a>(&'a self, address: &'a str, frames: Vec<Vec<u8>>) -> Exchange<'a, Vec<Vec<u8>>> {
+        Box::pin(async move {
+            let mut responses = Vec::new();
+            for window in frames.chunks(MIN_WINDOW) {
+                for response in join_all(window.iter().map(|frame| self.exchange(address, frame.clone()))).await {
+                    responses.push(response?);
+                }
+            }
+            Ok(responses)
+        })
     }
 
     fn sleep(&self, duration: Duration) -> LocalBoxFuture<'_, ()>;
@@ -166,7 +183,10 @@ async fn try_request(
     credentials: Option<&Credentials>,
 ) -> Result<AdminResponse, String> {
     let frame = sign::request(request, RequestId(1), false, credentials);
-    let mut bytes = transport.exchange(address, frame).await?;
+    decode_response(address, request, transport.exchange(address, frame).await?)
+}
+
+fn decode_response(address: &str, request: &Request<'_>, mut bytes: Vec<u8>) -> Result<AdminResponse, String> {
     // A `Session` would add the decoders of all requests to the wasm module.
     let mut frames = Frames::new();
     frames
@@ -194,4 +214,16 @@ pub(crate) fn request_name(code: i32) -> &'static str {
         _ => "the request",
     };
     REQUESTS.iter().find(|row| row.code == code).map_or(fallback, |row| row.name)
+}
+
+/// Runs futures concurrently, and returns their outputs in order. Boxing them lets all callers share one instance of
+/// `futures::future::join_all`, which keeps the wasm module small.
+pub(crate) async fn join_all<T>(futures: impl Iterator<Item = impl Future<Output = T>>) -> Vec<T> {
+    let mut slots: Vec<_> = futures.map(|future| (Some(future), None)).collect();
+    let mut tasks: Vec<LocalBoxFuture<'_, ()>> = Vec::new();
+    for (future, output) in &mut slots {
+        tasks.extend(future.take().map(|future| future.map(|value| *output = Some(value)).boxed_local()));
+    }
+    futures::future::join_all(tasks).await;
+    slots.into_iter().filter_map(|(_, output)| output).collect()
 }

@@ -71,7 +71,7 @@ pub async fn operate(
 async fn apply(args: Args<'_>, invocation: Invocation) -> Result<Value> {
     let definitions = Definitions::parse(args.text("text"), &|name| args.0["env"][name].as_str().map(Into::into))?;
     let cluster = Cluster::discover(invocation, &[], None).await?;
-    let changes = cluster.apply(&definitions, args.text("randomPassword")).await?;
+    let changes = cluster.apply(&definitions, args.text("randomPassword"), &std::cell::Cell::new(0)).await?;
     Ok(finish(object([("changes", changes.into())]), &[], cluster.take_notes()))
 }
 

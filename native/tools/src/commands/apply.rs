@@ -1,5 +1,6 @@
 //! `skylark apply`: sets up topics, consumer groups and users from a file.
 
+use std::cell::Cell;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -7,7 +8,7 @@ use serde_json::json;
 use skylark_admin::operator::Definitions;
 use skylark_core::text_encoding::decode_text;
 
-use super::scope::{Scope, print_sentence};
+use super::scope::{Scope, print_sentence, with_progress};
 use crate::random::random_hex;
 use crate::terminal::CommandError;
 
@@ -31,7 +32,9 @@ impl Apply {
         let definitions = Definitions::parse(&decode_text(&bytes), &|name| std::env::var(name).ok())
             .map_err(|error| CommandError::Usage(error.to_string()))?;
         let cluster = self.scope.discover(&[], None).await?;
-        let changes = cluster.apply(&definitions, &random_hex()?).await?;
+        let done = Cell::new(0);
+        let status = || format!("Applied {} of {} topics, groups and users", done.get(), definitions.entries());
+        let changes = with_progress(cluster.apply(&definitions, &random_hex()?, &done), status).await?;
         self.scope.report(&cluster, json!({ "changes": changes }), || {
             for change in &changes {
                 print_sentence(change);

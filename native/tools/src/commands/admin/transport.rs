@@ -6,14 +6,14 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::future::LocalBoxFuture;
-use skylark_admin::{Exchange, Transport};
+use skylark_admin::{Exchange, MIN_WINDOW, Transport};
 use skylark_client::Connector;
 use skylark_client::internal::socket;
 use skylark_client::internal::socket::Socket;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::frame::MAX_FRAME;
 use skylark_core::wire::front_door::{NOT_REGISTERED, TUNNELED, tunnel_request};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf};
 
 use crate::net::exchange::Parsed;
 
@@ -24,6 +24,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 /// The maximum idle time of a connection that is reused. A server may have closed a connection that was idle for longer,
 /// for example during a confirmation prompt.
 const MAX_IDLE: Duration = Duration::from_secs(1);
+
+/// A broker handles pipelined requests without serving other clients in between. Their number therefore grows only while
+/// a round takes less than this.
+const ROUND_TIME: Duration = Duration::from_millis(250);
 
 /// The path to the cluster that the connection options name.
 static DEFAULT_PATH: NetworkPath = NetworkPath { tls: OnceLock::new(), front_doors: Mutex::new(Vec::new()) };
@@ -97,6 +101,11 @@ impl KeepAlive {
     }
 
     async fn send(&self, address: &str, frame: Vec<u8>) -> Result<Vec<u8>, String> {
+        Ok(self.send_all(address, &[frame]).await?.remove(0))
+    }
+
+    /// Pipelines `frames` on one connection, and returns their responses in the order of the request IDs.
+    async fn send_all(&self, address: &str, frames: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, String> {
         let path = self.path.as_ref().unwrap_or(&DEFAULT_PATH);
         let idle = self.take_idle(address);
         let hint = if idle.is_none() { " (if it requires TLS, pass --tls)" } else { "" };
@@ -108,14 +117,15 @@ impl KeepAlive {
             Some(socket) => socket,
             None => timed(Box::pin(dial(path, address))).await.map_err(describe)?,
         };
-        let response = exchange(&mut socket, &frame).await.map_err(describe)?;
-        if Parsed::new(&response).is_ok_and(|parsed| parsed.frame().field(TUNNELED).is_some()) {
+        let mut responses = exchange(&mut socket, frames).await.map_err(describe)?;
+        responses.sort_by_cached_key(|response| Parsed::new(response).map_or(0, |parsed| parsed.frame().opaque()));
+        if responses.iter().any(|it| Parsed::new(it).is_ok_and(|parsed| parsed.frame().field(TUNNELED).is_some())) {
             let mut doors = path.front_doors.lock().unwrap_or_else(PoisonError::into_inner);
             doors.retain(|door| door != address);
             doors.push(address.into());
         }
         self.idle.borrow_mut().push((address.into(), Instant::now(), socket));
-        Ok(response)
+        Ok(responses)
     }
 }
 
@@ -124,14 +134,47 @@ impl Transport for KeepAlive {
         Box::pin(self.send(address, frame))
     }
 
+    fn exchange_all<'a>(&'a self, address: &'a str, frames: Vec<Vec<u8>>) -> Exchange<'a, Vec<Vec<u8>>> {
+        Box::pin(async move {
+            let mut responses = Vec::new();
+            let mut window = MIN_WINDOW;
+            while responses.len() < frames.len() {
+                let started = Instant::now();
+                let rest = &frames[responses.len()..];
+                responses.extend(self.send_all(address, &rest[..window.min(rest.len())]).await?);
+                window = if started.elapsed() < ROUND_TIME {
+                    (2 * window).min(frames.len())
+                } else {
+                    (window / 2).max(MIN_WINDOW)
+                };
+            }
+            Ok(responses)
+        })
+    }
+
     fn sleep(&self, duration: Duration) -> LocalBoxFuture<'_, ()> {
         Box::pin(tokio::time::sleep(duration))
     }
 }
 
-async fn exchange(socket: &mut Socket, frame: &[u8]) -> io::Result<Vec<u8>> {
-    timed(socket.write_all(frame)).await?;
-    timed(socket.flush()).await?;
+async fn exchange(socket: &mut Socket, frames: &[Vec<u8>]) -> io::Result<Vec<Vec<u8>>> {
+    // A server stops reading while its responses are unread.
+    let (mut reader, mut writer) = tokio::io::split(socket);
+    let write = async {
+        timed(writer.write_all(&frames.concat())).await?;
+        timed(writer.flush()).await
+    };
+    let read = async {
+        let mut responses = Vec::new();
+        while responses.len() < frames.len() {
+            responses.push(read_frame(&mut reader).await?);
+        }
+        Ok(responses)
+    };
+    Ok(futures::future::try_join(write, read).await?.1)
+}
+
+async fn read_frame(socket: &mut ReadHalf<&mut Socket>) -> io::Result<Vec<u8>> {
     let mut response = vec![0; 4];
     timed(socket.read_exact(&mut response)).await?;
     let len = u32::from_be_bytes([response[0], response[1], response[2], response[3]]) as usize;
