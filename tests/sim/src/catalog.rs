@@ -171,6 +171,7 @@ impl World {
         let Some((node, master)) = self.master(broker) else { return };
         let row = master.catalog().get(kind, name).cloned();
         let own = master.local_value(kind, name);
+        let is_original = master.catalog().head().id == self.catalog.converged.head().id;
         if item >= SHARED_ITEMS && action != Action::Set && own.is_none() {
             return;
         }
@@ -198,7 +199,6 @@ impl World {
             Action::Set if is_update && !has_item(other) => Some((None, false)),
             _ => Some((value, is_binding)),
         };
-        let is_original = master.catalog().head().id == self.catalog.converged.head().id;
         let change = Change {
             id,
             broker,

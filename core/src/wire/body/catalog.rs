@@ -227,7 +227,7 @@ objects! {
         value: Option<Text> = "value",
         /// The time at which the user was restricted for the whole cluster, in Unix ms.
         locked_out_at: Option<i64> = "lockedOutAt",
-        /// How the retention of a topic relates to the cluster's. Skylark 0.2 omits it, and keeps its own retention.
+        /// The effect on a topic's retention in the cluster. Skylark 0.2 omits it, and keeps its own retention.
         retention: Option<RetentionRole> = "retention",
     }
 

@@ -6,6 +6,7 @@ use alloc::sync::Arc;
 
 use skylark_core::auth::{AccessControl, Users};
 use skylark_core::catalog::Key;
+use skylark_core::config::Role;
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::prelude::*;
 use skylark_core::time::Instant;
@@ -156,7 +157,16 @@ impl<S: Store> Broker<S> {
     /// Replaces or removes a user. [`Self::enforce_catalog_users`] must follow.
     pub(super) fn put_user(&mut self, name: &str, value: Option<&Text>) {
         AccessControl::copy_user(&mut self.tables.access, name, &Users::from_value(value));
+        let before = self.writer.version(Table::Users) as i64;
         self.writer.mark_changed(Table::Users);
+        // Only this user needs a comparison with the copy, unless others have changed too.
+        if let Some([_, _, users, _]) = &mut self.catalog.compared
+            && *users == before
+            && self.config.role != Role::Slave
+        {
+            *users = self.writer.version(Table::Users) as i64;
+            self.catalog.unchecked.insert((Kind::User, name.into()));
+        }
         self.catalog.has_new_users = true;
         #[cfg(feature = "raft")]
         self.replicate_row(RaftRow::User(name.into()));

@@ -265,6 +265,10 @@ impl<S: Store> Broker<S> {
                 }
                 group.attributes.iter_mut().for_each(|(name, _)| name.insert(0, '+'));
                 self.permit(call, &Request::Group(Group::Update { config: Body(&group.encode()) }))?;
+                // The table has accepted this broker's own value already, and copying it takes time for each group.
+                if self.local().value(Kind::Group, &row.name).as_ref() == Some(value) {
+                    return Ok(());
+                }
                 self.tables.groups.clone().set_all(&self.config, self.now.wall, [group].into())
             }
             _ => Err(invalid_value()),

@@ -262,7 +262,7 @@ impl<S: Store> Broker<S> {
         self.wake_pulls(now, readers);
     }
 
-    /// Takes this store out of service for good, because an operator retired its broker while it was away (CAT-9).
+    /// Takes this store out of service permanently, because an operator retired its broker while it was away (CAT-9).
     pub(crate) fn retire_store(&mut self) {
         if self.drain_state() != DrainState::Retired {
             self.set_drain_values(&[(STATE, DrainState::Retired.name())]);
