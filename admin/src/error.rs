@@ -23,6 +23,14 @@ impl CommandError {
         if let Self::Refused(_, reason, _) = self { *reason } else { None }
     }
 
+    /// Returns the message without the server's address, with which a refusal starts.
+    pub(crate) fn without_server(&self) -> String {
+        match self {
+            Self::Refused(.., text) => text.split_once(' ').map_or(&**text, |(_address, rest)| rest).into(),
+            error => error.to_string(),
+        }
+    }
+
     /// Replaces the message. A refusal keeps its code and reason, and any other error becomes a failure.
     #[must_use]
     pub fn reworded(&self, message: String) -> Self {

@@ -85,6 +85,6 @@ test("nothing but brokers of the cluster is reached, and a page needs the token"
       socket.onerror = () => undefined;
       socket.onclose = ({ code, reason }) => resolve(`${code} ${reason}`);
     });
-  assert.match(await open(`token=${gateway.token}&to=${server.namesrv}`), /^1011 the gateway rejected \S+: no broker with that address is registered/);
+  assert.match(await open(`token=${gateway.token}&to=${server.namesrv}`), /^4004 the gateway rejected \S+: no broker with that address is registered/);
   assert.match(await open(`token=wrong&to=${server.broker}`), /^1006/);
 });

@@ -222,7 +222,7 @@ export function testCommonOperations(label, cluster) {
     assert.equal(retried.text(), "m2");
     const { members, subscriptions } = await operator.describeGroup("billing");
     assert.deepEqual([members.map(({ version }) => version), subscriptions], [["5.3.3"], { orders: "*" }]);
-    await assert.rejects(operator.deleteGroup("billing"), /has connected consumers/);
+    await assert.rejects(operator.deleteGroup("billing"), /has \d+ connected consumer/);
     retried.ack();
     await consumer.close();
     await waitFor("the commit", async () => (await outcome()).state === "consumed");

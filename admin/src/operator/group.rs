@@ -233,7 +233,8 @@ impl Cluster {
 
     /// Computes the offsets that a reset to `timestamp` would give the group in `topics`. The timestamp is in Unix
     /// milliseconds; 0 is the start of each queue, and -1 its end.
-    pub async fn plan_reset(&self, group: &GroupState, topics: &OrdSet<&str>, timestamp: i64) -> ResetPlan {
+    pub async fn plan_reset(&self, group: &GroupState, selected: &[String], timestamp: i64) -> Result<ResetPlan> {
+        let topics = &if selected.is_empty() { group.topics() } else { selected.iter().map(String::as_str).collect() };
         let mut queues = Vec::new();
         for topic in topics {
             let plans = self.on_each(async |broker| self.plan_topic_reset(broker, group, topic, timestamp).await);
@@ -251,7 +252,14 @@ impl Cluster {
         queues.extend(retries.filter(is_skipped).cloned().map(|QueueLag { topic, broker, queue, offsets }| {
             QueueReset { topic, broker, queue, from: offsets.consumer, to: offsets.broker }
         }));
-        ResetPlan { timestamp, queues }
+        if let Some(topic) = selected.iter().find(|topic| queues.iter().all(|queue| queue.topic != **topic)) {
+            return Err(self.not_found("topic", topic));
+        }
+        if queues.is_empty() {
+            self.require_complete("")?;
+            return Err(CommandError::Usage(format!("group {} has no offsets to reset; select a topic", group.name)));
+        }
+        Ok(ResetPlan { timestamp, queues })
     }
 
     async fn plan_topic_reset(
@@ -350,7 +358,7 @@ impl Cluster {
     }
 
     /// Returns whether the group belongs to a bridge that is connected to one of the brokers.
-    pub async fn has_running_bridge(&self, group: &str) -> bool {
+    pub(super) async fn has_running_bridge(&self, group: &str) -> bool {
         let Some(name) = group.strip_prefix(BRIDGE_GROUP_PREFIX) else { return false };
         let is_running = |status: &BridgeStatus| {
             // A broker also lists a bridge that it knows only from its hold, without a remote address.

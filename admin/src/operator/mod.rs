@@ -8,6 +8,7 @@
 mod apply;
 mod broker_settings;
 mod catalog;
+mod checks;
 mod dead_letters;
 mod definitions;
 mod differences;
@@ -52,6 +53,7 @@ pub(crate) use crate::transport::join_all;
 use crate::{AdminResponse, CommandError, Invocation};
 pub use broker_settings::BrokerSetting;
 pub use catalog::CatalogCopy;
+pub use checks::UNCHANGED;
 pub use dead_letters::{DeadLetter, DeadLetterFilter, DeadLetterQueue, Selection, decoded_body, original_topic};
 pub use definitions::Definitions;
 pub use differences::{Comparison, Difference, ObjectKind};

@@ -27,7 +27,7 @@ impl Cluster {
     }
 
     /// Refuses a plan that gives only some of a topic's brokers another retention, unless the cluster has no catalog.
-    pub async fn check_retention_scope(&self, plan: &[TopicUpdate]) -> Result<()> {
+    pub(super) async fn check_retention_scope(&self, plan: &[TopicUpdate]) -> Result<()> {
         let Some(TopicUpdate { after, .. }) = plan.first().filter(|it| !it.after.name.starts_with(DLQ_PREFIX)) else {
             return Ok(());
         };
@@ -37,8 +37,8 @@ impl Cluster {
         let is_planned = |name: &str| plan.iter().any(|update| update.broker.name == name);
         let mut hosts = rows.iter().flat_map(|row| row.hosts());
         match hosts.find(|(name, value)| !is_planned(name) && value.retention() != Some(retention)) {
-            Some((other, _)) => Err(CommandError::Usage(format!(
-                "topic {} has one retention on all brokers, and is also on {other}; change the retention without --broker",
+            Some((other, _)) => Err(CommandError::Failed(format!(
+                "topic {} has one retention on all brokers, and is also on {other}; change the retention without selecting brokers",
                 after.name
             ))),
             None => Ok(()),

@@ -23,11 +23,18 @@ pub struct ApiError {
     pub location: Option<String>,
     /// The delay after which a quota admits the request.
     pub quota_delay: Option<Duration>,
+    /// The `Allow` header of a response with status 405.
+    pub allowed_methods: &'static str,
 }
 
 impl ApiError {
     pub fn new(status: StatusCode, name: &'static str, message: impl Into<String>) -> Self {
-        Self { status, name, message: message.into(), location: None, quota_delay: None }
+        Self { status, name, message: message.into(), location: None, quota_delay: None, allowed_methods: "" }
+    }
+
+    pub(crate) fn bad_method(allowed_methods: &'static str, remedy: &str) -> Self {
+        let message = format!("this method is not supported; {remedy}");
+        Self { allowed_methods, ..Self::new(StatusCode::METHOD_NOT_ALLOWED, "bad_request", message) }
     }
 
     pub fn bad_request(message: impl Into<String>) -> Self {
@@ -124,10 +131,7 @@ impl ApiError {
         match self.status {
             StatusCode::TEMPORARY_REDIRECT => response.with(header::LOCATION, &self.location.unwrap_or_default()),
             StatusCode::UNAUTHORIZED => response.with(header::WWW_AUTHENTICATE, "Bearer"),
-            StatusCode::METHOD_NOT_ALLOWED if !self.message.contains("GET") => {
-                response.with(header::ALLOW, "POST, OPTIONS")
-            }
-            StatusCode::METHOD_NOT_ALLOWED => response.with(header::ALLOW, "GET, POST, OPTIONS"),
+            StatusCode::METHOD_NOT_ALLOWED => response.with(header::ALLOW, self.allowed_methods),
             StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
                 let default = if self.name == "lite_topic_limit" { 60 } else { 1 };
                 let seconds = self.quota_delay.map_or(default, |delay| delay.as_millis().div_ceil(1000));

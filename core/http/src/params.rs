@@ -131,11 +131,7 @@ pub fn parse(request: &Parts, has_body: bool) -> Result<ApiRequest, ApiError> {
     target.uri = request.uri.path_and_query().map(ToString::to_string).unwrap_or_default();
     if let Some((_, path)) = work {
         if request.method != Method::POST {
-            return Err(ApiError::new(
-                StatusCode::METHOD_NOT_ALLOWED,
-                "bad_request",
-                "this method is not supported; use POST",
-            ));
+            return Err(ApiError::bad_method("POST, OPTIONS", "use POST"));
         }
         let params = WorkParams::parse(&target.topic, path, query)?;
         return Ok(ApiRequest::Single(target, Operation::Work(params)));
@@ -149,8 +145,7 @@ pub fn parse(request: &Parts, has_body: bool) -> Result<ApiRequest, ApiError> {
             Operation::Stream(params)
         }
         _ => {
-            let message = "this method is not supported; use POST to send a message, or GET to stream messages";
-            return Err(ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "bad_request", message));
+            return Err(ApiError::bad_method("GET, POST, OPTIONS", "use POST to send a message, or GET to stream messages"));
         }
     };
     Ok(ApiRequest::Single(target, operation))

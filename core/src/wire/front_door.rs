@@ -20,6 +20,3 @@ pub fn tunnel_request(to: &str) -> Vec<u8> {
 pub fn is_introduction(bytes: &[u8]) -> bool {
     bytes.first() == Some(&0) && bytes.get(8..).is_some_and(|header| header.starts_with(b"{\"code\":190101,"))
 }
-
-/// Ends the remark with which a front door or a relay refuses an address.
-pub const NOT_REGISTERED: &str = "no broker with that address is registered with the NameServer";

@@ -68,6 +68,10 @@ crate::named_enum! {
         NoRaftLeader = "no_raft_leader",
         /// A broker has its own topics, users or catalog, and has not joined the cluster's catalog.
         MustJoin = "must_join",
+        /// A drain's target has no space for the transferred messages.
+        TransferPaused = "transfer_paused",
+        /// A front door or a relay knows no broker with the requested address.
+        NotRegistered = "not_registered",
         /// No trusted CA has signed the peer's certificate.
         UntrustedCertificate = "untrusted_certificate",
         /// The peer's certificate has expired, or is not valid for its address.
@@ -110,6 +114,8 @@ const PHRASES: &[(&str, Reason)] = &[
     ("push reply message", Reason::RequesterGone),
     ("no Raft leader", Reason::NoRaftLeader),
     ("catalog join", Reason::MustJoin),
+    ("the transfer is paused", Reason::TransferPaused),
+    ("no broker with that address is registered", Reason::NotRegistered),
     ("UnknownIssuer", Reason::UntrustedCertificate),
     ("certificate: BadSignature", Reason::UntrustedCertificate),
     ("invalid peer certificate", Reason::BadCertificate),

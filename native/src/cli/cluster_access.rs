@@ -3,6 +3,7 @@
 
 use skylark_client::internal::tls::{parse_chain, read};
 use skylark_core::config::BrokerConfig;
+use skylark_core::wire::reason::Reason;
 use skylark_core::settings::{ClientAuth, TlsMode};
 
 use crate::server::http::host_name;
@@ -62,7 +63,7 @@ fn check_certificate(config: &BrokerConfig) -> Result<(), String> {
     match certificate::verify(&chain, host, roots) {
         Ok(()) => Ok(()),
         // Without an advertised host, only the issuer is certain.
-        Err(error) if advertised.is_none() && !error.contains("UnknownIssuer") => Ok(()),
+        Err(error) if advertised.is_none() && Reason::from_text(&error) != Some(Reason::UntrustedCertificate) => Ok(()),
         Err(error) if ca.is_empty() => {
             Err(format!("the system's CAs do not accept {cert} for {host} ({error}); {NO_CA}"))
         }

@@ -1,11 +1,10 @@
 //! The operations on consumer groups.
 
 use serde_json::Value;
-use skylark_admin::CommandError;
 use skylark_admin::operator::{GroupChange, GroupPlan, GroupState, Member, QueueReset, ResetPlan};
 
 use super::json::{Args, Json, Queue, object};
-use super::{Cluster, Result, changed, not_found, planned, require_complete};
+use super::{Cluster, Result, changed, planned};
 
 fn read_change(change: Args<'_>) -> GroupChange {
     GroupChange {
@@ -58,7 +57,7 @@ pub(super) async fn plan(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     let change = read_change(args.get("change"));
     let updates = cluster.plan_group_change(group, &change, args.flag("create") == Some(true)).await;
     if updates.is_empty() {
-        return Err(not_found(cluster, "group", group));
+        return Err(cluster.not_found("group", group));
     }
     Ok(GroupPlan(group, updates).to_json())
 }
@@ -75,11 +74,6 @@ pub(super) async fn apply(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     Ok(changed(cluster))
 }
 
-async fn find(cluster: &Cluster, args: Args<'_>) -> Result<GroupState> {
-    let name = args.text("group");
-    Some(cluster.group(name).await).filter(GroupState::exists).ok_or_else(|| not_found(cluster, "group", name))
-}
-
 fn resets_json(queues: &[QueueReset]) -> Value {
     let queue = |at: &QueueReset| {
         object([
@@ -92,17 +86,8 @@ fn resets_json(queues: &[QueueReset]) -> Value {
 }
 
 pub(super) async fn plan_reset(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
-    let group = find(cluster, args).await?;
-    let given = args.texts("topics");
-    let topics = if args.0["topics"].is_null() { group.topics() } else { given.iter().map(String::as_str).collect() };
-    let plan = cluster.plan_reset(&group, &topics, args.number("timestamp")).await;
-    if let Some(topic) = given.iter().find(|topic| plan.queues.iter().all(|queue| queue.topic != **topic)) {
-        return Err(not_found(cluster, "topic", topic));
-    }
-    if plan.queues.is_empty() {
-        require_complete(cluster, "")?;
-        return Err(CommandError::Usage(format!("group {} has no offsets to reset; select a topic", group.name)));
-    }
+    let group = cluster.existing_group(args.text("group")).await?;
+    let plan = cluster.plan_reset(&group, &args.texts("topics"), args.number("timestamp")).await?;
     Ok(resets_json(&plan.queues))
 }
 
@@ -122,14 +107,8 @@ pub(super) async fn apply_reset(cluster: &Cluster, args: Args<'_>) -> Value {
 }
 
 pub(super) async fn delete(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
-    let group = find(cluster, args).await?;
-    require_complete(cluster, "nothing was changed. ")?;
-    if !group.members.is_empty() {
-        return Err(CommandError::Failed(format!(
-            "group {} has connected consumers, which would recreate it; stop the consumers first",
-            group.name
-        )));
-    }
+    let group = cluster.existing_group(args.text("group")).await?;
+    cluster.check_group_deletion(&group).await?;
     cluster.delete_group(&group.name).await;
     Ok(changed(cluster))
 }

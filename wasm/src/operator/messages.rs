@@ -16,7 +16,7 @@ use skylark_core::wire::request::QueueRef;
 use wasm_bindgen::JsValue;
 
 use super::json::{Args, Json, Queue, object};
-use super::{Cluster, Result, changed, not_found};
+use super::{Cluster, Result, changed};
 
 /// Appends the records in `bytes` to `messages`, and their bodies to `bodies`.
 fn add_records(broker: &Broker, bytes: &[u8], messages: &mut Vec<Value>, bodies: &Array) -> Result<()> {
@@ -42,7 +42,7 @@ fn add_records(broker: &Broker, bytes: &[u8], messages: &mut Vec<Value>, bodies:
 /// Returns the only broker of `cluster`, and the queue in `args`.
 fn source<'a>(cluster: &'a Cluster, args: Args<'a>) -> Result<(&'a Broker, QueueRef<'a>)> {
     let queue = args.get("queue");
-    let broker = cluster.brokers().pop().ok_or_else(|| not_found(cluster, "broker", queue.text("broker")))?;
+    let broker = cluster.brokers().pop().ok_or_else(|| cluster.not_found("broker", queue.text("broker")))?;
     Ok((broker, QueueRef { topic: queue.text("topic"), queue_id: queue.int("id").unwrap_or_default() }))
 }
 

@@ -14,7 +14,7 @@ mod users;
 
 use js_sys::{Array, Function};
 use serde_json::Value;
-use skylark_admin::operator::{Broker, Cluster, Definitions, EdgeState, Failure};
+use skylark_admin::operator::{Broker, Cluster, Definitions, EdgeState, Failure, UNCHANGED};
 use skylark_admin::{CommandError, Invocation};
 use wasm_bindgen::prelude::*;
 
@@ -105,7 +105,7 @@ async fn run(
         "listProducers" => groups::producers(cluster).await,
         "describeGroup" => groups::describe(cluster, args).await,
         "unsubscribe" => {
-            require_complete(cluster, "nothing was changed. ")?;
+            cluster.require_complete(UNCHANGED)?;
             cluster.unsubscribe(args.text("group"), args.text("topic")).await;
             changed(cluster)
         }
@@ -143,7 +143,7 @@ async fn run(
     let has_progress =
         result["resent"].as_u64() > Some(0) || (operation == "applyReset" && result["queues"][0].is_object());
     if cluster.brokers().is_empty() && !has_progress {
-        require_complete(cluster, "")?;
+        cluster.require_complete("")?;
     }
     Ok(finish(result, &cluster.failures(), cluster.take_notes()))
 }
@@ -170,20 +170,6 @@ fn finish(mut result: Value, failures: &[Failure], warnings: Vec<String>) -> Val
     result
 }
 
-/// Fails if any server has failed. The error starts with `consequence`, and has the first failure's response code.
-fn require_complete(cluster: &Cluster, consequence: &str) -> Result<()> {
-    let failures = cluster.failures();
-    let reasons: Vec<_> = failures.iter().map(|Failure { server, error }| format!("{server}: {error}")).collect();
-    let message = format!("{consequence}{}", reasons.join(". "));
-    failures.first().map_or(Ok(()), |failure| Err(failure.error.reworded(message)))
-}
-
-/// Returns the error for a topic or group that no broker has. If a broker failed, returns that error instead.
-fn not_found(cluster: &Cluster, noun: &str, name: &str) -> CommandError {
-    let failure = require_complete(cluster, &format!("cannot read {noun} {name}. ")).err();
-    failure.unwrap_or_else(|| CommandError::Failed(format!("{noun} {name} not found; check the name")))
-}
-
 /// Returns the settings that the plan in `args` has for a broker. Fails unless the broker's `current` settings are
 /// those that the plan started from, or those that an earlier attempt applied.
 fn planned<'a>(args: Args<'a>, broker: &Broker, current: &Value) -> Result<Args<'a>> {
@@ -199,5 +185,5 @@ fn planned<'a>(args: Args<'a>, broker: &Broker, current: &Value) -> Result<Args<
 
 /// Returns a `ChangeResult` that names the brokers that have not failed.
 fn changed(cluster: &Cluster) -> Value {
-    object([("servers", cluster.brokers().into_iter().map(|broker| &*broker.name).collect())])
+    object([("servers", cluster.broker_names().into())])
 }

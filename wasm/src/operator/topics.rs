@@ -1,11 +1,10 @@
 //! The operations on topics.
 
 use serde_json::Value;
-use skylark_admin::CommandError;
-use skylark_admin::operator::{TopicChange, TopicPlan, TopicUpdate};
+use skylark_admin::operator::{TopicChange, TopicPlan};
 
 use super::json::{Args, Json};
-use super::{Cluster, Result, changed, not_found, planned, require_complete};
+use super::{Cluster, Result, changed, planned};
 
 fn read_change(change: Args<'_>) -> TopicChange {
     TopicChange {
@@ -22,17 +21,10 @@ pub(super) async fn plan(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     let change = read_change(args.get("change"));
     let updates = cluster.plan_topic_change(topic, &change, args.flag("create") == Some(true)).await;
     if updates.is_empty() {
-        return Err(not_found(cluster, "topic", topic));
+        return Err(cluster.not_found("topic", topic));
     }
+    cluster.check_topic_plan(&change, &updates).await?;
     cluster.warn_of_shortening(&updates).await;
-    for TopicUpdate { after, .. } in &updates {
-        if change.read_queues.or(change.write_queues).is_some() && after.write_queues > after.read_queues {
-            return Err(CommandError::Usage(format!(
-                "the topic would have more write queues ({}) than read queues ({}), so some new messages would be unreadable; change both",
-                after.write_queues, after.read_queues
-            )));
-        }
-    }
     Ok(TopicPlan(topic, updates).to_json())
 }
 
@@ -51,12 +43,7 @@ pub(super) async fn apply(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
 
 pub(super) async fn delete(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     let topic = args.text("topic");
-    let states = cluster.topic(topic).await;
-    require_complete(cluster, "nothing was changed. ")?;
-    // An interrupted deletion can leave only the route.
-    if states.is_empty() && !cluster.has_route(topic).await {
-        return Err(not_found(cluster, "topic", topic));
-    }
+    cluster.plan_topic_deletion(topic).await?;
     cluster.delete_topics(&[topic]).await;
     Ok(changed(cluster))
 }

@@ -12,8 +12,9 @@ use skylark_core::record::{NewRecord, Record};
 use skylark_core::topic_attributes::TopicPolicy;
 use skylark_core::wire::body::drain::{DRAIN_GROUP, DrainAction, DrainStep, GroupPosition, MOVED_QUEUE, ReadCursor};
 use skylark_core::wire::body::storage::TopicStorage;
-use skylark_core::wire::body::transfer::{IncomingQueue, PAUSED_REMARK};
+use skylark_core::wire::body::transfer::IncomingQueue;
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::request::{Admin, QueueRef, Request};
 use skylark_core::wire::types::TopicConfig;
 
@@ -141,11 +142,12 @@ impl<H: DrainHost> Drain<'_, H> {
         if needed <= limit {
             return Ok(());
         }
-        Err(CommandError::Failed(format!(
-            "{PAUSED_REMARK}: topic {topic} would exceed its size limit on {}, which would then delete messages; run `skylark topic update {topic} --retention-size {}M`",
+        let message = format!(
+            "the transfer is paused: topic {topic} would exceed its size limit on {}, which would then delete messages; run `skylark topic update {topic} --retention-size {}M`",
             target.name,
             (needed + needed / 4).div_ceil(1 << 20)
-        )))
+        );
+        Err(CommandError::Refused(Code::SERVICE_NOT_AVAILABLE, Some(Reason::TransferPaused), message))
     }
 
     async fn copy_history(

@@ -1,5 +1,7 @@
 //! A fake NameServer and brokers that respond to the client under test.
 
+use skylark_core::wire::reason::Reason;
+
 use super::*;
 
 impl Cluster {
@@ -161,8 +163,8 @@ impl Cluster {
             Request::Authenticate { token } if self.accepts_tokens => self.authenticate(now, call.conn, token),
             Request::Send(_) if now < self.next_send_at => {
                 self.throttled_sends += 1;
-                let remark = format!("quota exceeded; retry after {} ms", self.next_send_at.ms_since(now));
-                Self::refuse(Code::SYSTEM_BUSY, &remark)
+                let refusal = Refusal::new(Code::SYSTEM_BUSY, "quota exceeded").with_reason(Reason::ClientQuota);
+                Reply::Refused(Refusal { retry_after_ms: Some(self.next_send_at.ms_since(now)), ..refusal })
             }
             Request::ClusterInfo => {
                 Reply::Body(ClusterInfo { brokers: self.broker_data(), ..ClusterInfo::default() }.encode())

@@ -14,9 +14,6 @@ pub const HISTORY_QUEUES: &str = "transfer.queues";
 /// messages. The prefix makes earlier releases treat it as one broker's state.
 pub const REQUESTED_QUEUES: &str = "transfer.requestedQueues";
 
-/// The start of the remark with which a broker refuses transferred messages for lack of space. Commands compare it.
-pub const PAUSED_REMARK: &str = "the transfer is paused";
-
 /// A queue that receives the history of another broker's queue. It is beyond the topic's queues, so no client reads it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IncomingQueue<'a> {

@@ -26,7 +26,6 @@ use std::time::Duration;
 use skylark_core::auth::Cidr;
 use skylark_core::config::BrokerConfig;
 use skylark_core::wire::body::BrokerData;
-use skylark_core::wire::front_door::NOT_REGISTERED;
 use skylark_core::wire::sign::Credentials;
 use tokio::net::{TcpStream, ToSocketAddrs};
 use tokio::sync::watch;
@@ -175,7 +174,8 @@ impl Forwarder {
         let name = self.name();
         let lists = |brokers: Vec<BrokerData>| brokers.iter().any(|it| has_address(it, to));
         if !lists(self.brokers(ROUTE_TTL).await?) && !lists(self.brokers(FRESH_ROUTE_TTL).await?) {
-            return Err(format!("{name} rejected {to}: {NOT_REGISTERED}").into());
+            let reason = "no broker with that address is registered with the NameServer";
+            return Err(RelayFault::NotRegistered.error(format!("{name} rejected {to}: {reason}")));
         }
         let Some(Relay { command, allowed, .. }) = &self.relay else {
             return self.connect(to, client).await.map_err(unreachable);

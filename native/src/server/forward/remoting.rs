@@ -202,14 +202,14 @@ impl ForwardedSession {
             let to = text(&frame, "to").unwrap_or_default();
             self.namesrv = self.door.directory.namesrvs.iter().find(|namesrv| *namesrv == to).cloned();
             let server = match self.namesrv {
-                Some(_) => self.door.connect(to, self.client).await.map(|_| None),
+                Some(_) => self.door.connect(to, self.client).await.map(|_| None).map_err(Into::into),
                 None => {
-                    Box::pin(self.door.connect_registered(to, self.client)).await.map(Some).map_err(|it| it.message)
+                    Box::pin(self.door.connect_registered(to, self.client)).await.map(Some)
                 }
             };
-            let reply = server.as_ref().map_or_else(|reason| Reply::Refused(unavailable(reason)), |_| Reply::Done);
+            let reply = server.as_ref().map_or_else(|error| Reply::Refused(error.into()), |_| Reply::Done);
             self.pipe.send(&encode_reply(&call, &reply));
-            return server.map_err(io::Error::other);
+            return server.map_err(|error| io::Error::other(error.message));
         } else if let Err(refusal) = self.forward(bytes, &frame).await {
             self.pipe.send(&refuse(&call, refusal));
         }

@@ -9,7 +9,7 @@ use skylark_admin::CommandError::{Refused, Usage};
 use skylark_admin::operator::{self, DrainHost, DrainReport, READER_GRACE_MS, TopicHistory};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::drain::{DrainState, Obligation, ObligationKind as Kind};
-use skylark_core::wire::body::transfer::PAUSED_REMARK;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::codes::Code;
 
 use super::retire::parse_name;
@@ -143,7 +143,7 @@ impl Drain {
                 Err(error @ (Usage(_) | Refused(Code::NO_PERMISSION | Code::INVALID_PARAMETER, ..))) => {
                     return Err(error);
                 }
-                Err(error) if error.to_string().contains(PAUSED_REMARK) => {
+                Err(error) if error.reason() == Some(Reason::TransferPaused) => {
                     failing_since = None;
                     progress.pause(&error.to_string());
                     self.suspend(progress).await;

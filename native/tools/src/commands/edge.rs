@@ -6,7 +6,7 @@ use skylark_admin::operator::EdgeState;
 use skylark_core::wire::body::bridge::BridgeStatus;
 use skylark_core::wire::body::edge::EdgeHealth;
 
-use super::scope::{Cluster, Scope, not_found, print_notes, print_sentence};
+use super::scope::{Cluster, Scope, print_notes, print_sentence};
 use super::status::bridges;
 use crate::args::time;
 use crate::terminal::confirm::Confirmation;
@@ -185,7 +185,7 @@ impl Owner {
             self.user.iter().all(|user| *user == edge.user) && self.subject.iter().all(|id| *id == edge.subject)
         });
         match (name, edges.len()) {
-            (Some(name), 0) => Err(not_found(cluster, "edge", name)),
+            (Some(name), 0) => Err(cluster.not_found("edge", name).into()),
             (Some(name), count @ 2..) => Err(CommandError::Usage(escape::line(&format!(
                 "{count} owners have an edge named {name}; select one from `skylark edge list` with --user or --subject"
             )))),

@@ -8,7 +8,7 @@ use skylark_admin::json::Json as _;
 use skylark_admin::operator::{DeferredMessage, MessageCopy, Outcome};
 use skylark_core::wire::body::activity::MessageState;
 
-use super::scope::{Scope, not_found, print_notes, print_sentence, with_progress};
+use super::scope::{Scope, print_notes, print_sentence, with_progress};
 use crate::args::time::{format_timestamp, now_ms};
 use crate::terminal::table::{Cell, Table, Tone};
 use crate::terminal::{CommandError, escape, pluralize, print_line};
@@ -77,7 +77,7 @@ impl Where {
             if let Some(topic) = topic
                 && !cluster.has_route(topic).await
             {
-                return Err(not_found(&cluster, "topic", topic));
+                return Err(cluster.not_found("topic", topic).into());
             }
             let key = &self.key;
             let place = topic.map_or_else(|| pluralize(searched.get(), "topic"), String::from);

@@ -7,11 +7,9 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Value, json};
-use skylark_admin::CommandError::Refused;
 pub use skylark_admin::operator::Cluster;
-use skylark_admin::operator::Failure;
+use skylark_admin::operator::{Failure, UNCHANGED};
 use skylark_admin::{AdminResponse, Invocation};
-use skylark_core::ordered::OrdMap;
 use skylark_core::wire::request::Request;
 
 use super::admin::transport::{self, KeepAlive, Tcp};
@@ -112,47 +110,20 @@ pub fn check_plan(cluster: &Cluster, has_broker_flag: bool) -> Result<(), Comman
     let can_skip = has_broker_flag && !cluster.brokers().is_empty();
     check(
         cluster,
-        "nothing was changed. ",
+        UNCHANGED,
         if can_skip { ". To change only the other brokers, select them with --broker" } else { "" },
     )
 }
 
 fn check(cluster: &Cluster, consequence: &str, remedy: &str) -> Result<(), CommandError> {
     print_notes(cluster.take_notes());
-    // Servers that refused a request for the same reason are listed together.
-    let mut servers_by_reason: OrdMap<String, Vec<String>> = OrdMap::new();
-    for Failure { server, error } in cluster.failures() {
-        let reason = match error {
-            Refused(.., text) => text.split_once(' ').map_or(&*text, |(_address, reason)| reason).to_owned(),
-            error => error.to_string(),
-        };
-        servers_by_reason.entry(reason).or_default().push(server);
-    }
-    let failures: Vec<_> =
-        servers_by_reason.iter().map(|(reason, servers)| format!("{}: {reason}", servers.join(", "))).collect();
-    if failures.is_empty() {
-        return Ok(());
-    }
-    Err(CommandError::Failed(escape::line(&format!("{consequence}{}{remedy}", failures.join(". ")))))
+    cluster.require_complete(consequence).map_err(|error| CommandError::Failed(escape::line(&format!("{error}{remedy}"))))
 }
 
 pub fn print_notes(notes: Vec<String>) {
     for note in notes {
         eprint_line!("{}", escape::line(&note));
     }
-}
-
-/// Returns the error for a topic, group or user that no broker has. If a broker failed, returns that error instead.
-pub fn not_found(cluster: &Cluster, noun: &str, name: &str) -> CommandError {
-    check(cluster, &format!("cannot find {noun} {name}. "), "").err().unwrap_or_else(|| {
-        let brokers = broker_names(cluster).join(", ");
-        CommandError::Failed(escape::line(&format!("{noun} {name} not found on {brokers}; see `skylark {noun} list`")))
-    })
-}
-
-/// Returns the names of the brokers that a result covers.
-pub fn broker_names(cluster: &Cluster) -> Vec<&str> {
-    cluster.brokers().into_iter().map(|broker| &*broker.name).collect()
 }
 
 /// Prints a sentence that contains names from the user or from a server.

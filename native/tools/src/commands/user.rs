@@ -7,7 +7,7 @@ use skylark_admin::operator::{self, PermissionChange, UserChange, UserSettings};
 use tokio::io::BufReader;
 
 use super::admin::transport::Tcp;
-use super::scope::{Cluster, Scope, broker_names, not_found, print_notes, print_sentence};
+use super::scope::{Cluster, Scope, print_notes, print_sentence};
 use crate::terminal::confirm::{Confirmation, can_ask};
 use crate::terminal::lines::Lines;
 use crate::terminal::table::{Cell, Table, Tone};
@@ -253,7 +253,7 @@ fn status(user: &operator::User) -> Cell {
 async fn list(scope: &Scope) -> Result<(), CommandError> {
     let cluster = scope.discover(&[], None).await?;
     let mut users = cluster.users(None).await;
-    let masters = broker_names(&cluster);
+    let masters = cluster.broker_names();
     let others = if masters.is_empty() { Vec::new() } else { cluster.add_other_users(&mut users).await? };
     let all: Vec<_> = masters.iter().copied().chain(others.iter().map(String::as_str)).collect();
     let mut json = json!({ "users": users.to_json(), "brokers": masters, "servers": all });
@@ -276,11 +276,11 @@ impl Target {
     async fn describe(&self) -> Result<(), CommandError> {
         let cluster = self.scope.discover(&[], None).await?;
         let users = cluster.users(Some(&self.name)).await;
-        let Some((_, brokers)) = users.first() else { return Err(not_found(&cluster, "user", &self.name)) };
+        let Some((_, brokers)) = users.first() else { return Err(cluster.not_found("user", &self.name).into()) };
         if brokers.len() < cluster.brokers().len() {
-            print_notes(vec![format!("user {} is not the same on {}", self.name, broker_names(&cluster).join(", "))]);
+            print_notes(vec![format!("user {} is not the same on {}", self.name, cluster.broker_names().join(", "))]);
         }
-        self.scope.report(&cluster, json!({ "users": users.to_json(), "brokers": broker_names(&cluster) }), || {
+        self.scope.report(&cluster, json!({ "users": users.to_json(), "brokers": cluster.broker_names() }), || {
             for (index, (user, brokers)) in users.iter().enumerate() {
                 if index > 0 {
                     print_line("");
@@ -375,7 +375,7 @@ impl DeleteUser {
         let cluster = scope.discover(&[], None).await?;
         let users = cluster.users(Some(name)).await;
         if users.is_empty() && !scope.invocation(Tcp)?.has_user(name).await? {
-            return Err(not_found(&cluster, "user", name));
+            return Err(cluster.not_found("user", name).into());
         }
         self.target.refuse_lockout(&cluster).await?;
         let servers = cluster.servers_with_initial_user(name).await?.join(", ");

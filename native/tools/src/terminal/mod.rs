@@ -30,6 +30,16 @@ pub enum CommandError {
     Failed(String),
 }
 
+impl CommandError {
+    /// Converts the error of an operation, and keeps the exit code of invalid arguments.
+    pub fn of_operation(error: skylark_admin::CommandError) -> Self {
+        match error {
+            skylark_admin::CommandError::Usage(message) => Self::Usage(escape::line(&message)),
+            error => error.into(),
+        }
+    }
+}
+
 impl fmt::Display for CommandError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

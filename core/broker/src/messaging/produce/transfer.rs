@@ -11,9 +11,10 @@ use skylark_core::prelude::*;
 use skylark_core::record::properties::{self, TIMES};
 use skylark_core::time::Unix;
 use skylark_core::topic_attributes::set_attribute;
-use skylark_core::wire::body::transfer::{ARRIVED_AT, PAUSED_REMARK};
+use skylark_core::wire::body::transfer::ARRIVED_AT;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::DRAIN_TOPIC;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::request::{Admin, Body, Request, SendMessage};
 use skylark_store::Store;
@@ -30,6 +31,10 @@ const ARRIVAL_STEP_MS: i64 = 60_000;
 /// The born time and the store time of a message.
 pub(super) type Times = (Unix, Unix);
 
+fn paused(cause: &str) -> Refusal {
+    unavailable(&format!("the transfer is paused: {cause}")).with_reason(Reason::TransferPaused)
+}
+
 impl<S: Store> Broker<S> {
     /// Refuses `len` bytes of transferred messages unless they fit without a deletion.
     pub(crate) fn check_transfer_space(&mut self, len: usize) -> Result<(), Refusal> {
@@ -41,9 +46,7 @@ impl<S: Store> Broker<S> {
                 }
                 self.log.request_space(self.now.mono, len);
                 let name = &self.config.name;
-                return Err(unavailable(&format!(
-                    "{PAUSED_REMARK} while broker {name} frees the space of deleted topics"
-                )));
+                return Err(paused(&format!("broker {name} is freeing the space of deleted topics")));
             }
             (false, _) => ("is close to maxLogBytes", "raise maxLogBytes and restart it, or delete unused topics"),
             (_, false) => ("has a nearly full disk", "free disk space there"),
@@ -51,9 +54,7 @@ impl<S: Store> Broker<S> {
         // The run measures the disk again.
         self.log.rerun_retention();
         let name = &self.config.name;
-        Err(unavailable(&format!(
-            "{PAUSED_REMARK}: broker {name} {cause}, and would have to delete messages; {remedy}"
-        )))
+        Err(paused(&format!("broker {name} {cause}, and would have to delete messages; {remedy}")))
     }
 
     /// Returns whether retention can free `len` bytes at `maxLogBytes` by dropping only the records of deleted topics.

@@ -14,7 +14,7 @@ use skylark_core::config::{BrokerConfig, Role};
 use skylark_file_store::{OsFileSystem, read_table};
 use skylark_namesrv::NamesrvConfig;
 use skylark_tools::args::paths;
-use skylark_tools::commands::scope::{BrokerFilter, Scope, broker_names};
+use skylark_tools::commands::scope::{BrokerFilter, Scope};
 use skylark_tools::eprint_line;
 use skylark_tools::terminal::table::Table;
 use skylark_tools::terminal::{CommandError, print_line};
@@ -140,7 +140,7 @@ impl Describe {
             table.row([&it.broker, &it.key, &it.source, &it.value].map(Into::into));
             rows.push(json!({ "broker": it.broker, "key": it.key, "value": it.value, "source": it.source }));
         }
-        self.scope.report(&cluster, json!({ "settings": rows, "brokers": broker_names(&cluster) }), || {
+        self.scope.report(&cluster, json!({ "settings": rows, "brokers": cluster.broker_names() }), || {
             table.print();
         })
     }

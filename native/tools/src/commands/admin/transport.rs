@@ -12,7 +12,9 @@ use skylark_client::internal::socket;
 use skylark_client::internal::socket::Socket;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::frame::MAX_FRAME;
-use skylark_core::wire::front_door::{NOT_REGISTERED, TUNNELED, tunnel_request};
+use skylark_core::wire::reason::Reason;
+use skylark_core::wire::response::Response;
+use skylark_core::wire::front_door::{TUNNELED, tunnel_request};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf};
 
 use crate::net::exchange::Parsed;
@@ -49,7 +51,7 @@ async fn dial(path: &NetworkPath, address: &str) -> io::Result<Socket> {
         match Code(response.frame().code()) {
             Code::SUCCESS => return Ok(socket),
             // The address may be that of another front door.
-            _ if response.frame().remark().ends_with(NOT_REGISTERED) => {}
+            _ if Response::from_frame(response.frame()).reason() == Some(Reason::NotRegistered) => {}
             _ => return Err(io::Error::other(response.frame().remark())),
         }
     }

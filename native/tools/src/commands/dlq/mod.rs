@@ -16,7 +16,7 @@ use skylark_core::wire::names::BRIDGE_GROUP_PREFIX;
 use self::select::{Filter, Targets};
 use super::group::GroupName;
 use super::scope::{
-    BrokerFilter, Cluster, Scope, broker_names, check_complete, not_found, print_notes, print_sentence, with_progress,
+    BrokerFilter, Cluster, Scope, check_complete, print_notes, print_sentence, with_progress,
 };
 use crate::shutdown::ShutdownSignal;
 use crate::terminal::confirm::Confirmation;
@@ -149,7 +149,7 @@ impl Dlq {
 async fn group_queues(cluster: &Cluster, group: &str) -> Result<Vec<DeadLetterQueue>, CommandError> {
     let queues = cluster.dead_letter_queues(Some(group)).await;
     if queues.is_empty() && !cluster.group(group).await.exists() {
-        return Err(not_found(cluster, "group", group));
+        return Err(cluster.not_found("group", group).into());
     }
     Ok(queues)
 }
@@ -194,7 +194,7 @@ impl ListDeadLetters {
             }));
             table.row([group.into(), Cell::backlog(pending), resent.into(), Cell::age(newest.unwrap_or(0))]);
         }
-        self.scope.report(cluster, json!({ "groups": groups, "brokers": broker_names(cluster) }), || table.print())
+        self.scope.report(cluster, json!({ "groups": groups, "brokers": cluster.broker_names() }), || table.print())
     }
 
     async fn list_messages(&self, cluster: &Cluster, group: &str) -> Result<(), CommandError> {
@@ -220,7 +220,7 @@ impl ListDeadLetters {
         messages.truncate(limit);
         let pending = count(&queues, false);
         let resent = count(&queues, true) - pending - count_dismissed(&queues);
-        let brokers = broker_names(cluster);
+        let brokers = cluster.broker_names();
         let mut json =
             json!({ "group": group, "pending": pending, "resent": resent, "messages": messages, "brokers": brokers });
         json["dismissed"] = count_dismissed(&queues).into();

@@ -10,19 +10,19 @@ use skylark_admin::operator::{
     DeadLetterQueue, Difference, GroupChange, GroupState, GroupUpdate, QueueLag, QueueReset,
 };
 use skylark_client::StartFrom;
-use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::ordered::OrdMap;
 use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::body::lite::LiteLag;
 use skylark_core::wire::light::LiteTopic;
 
 use super::scope::{
-    BrokerFilter, Cluster, Scope, broker_names, not_found, parse_attribute, print_notes, print_sentence,
+    BrokerFilter, Cluster, Scope, parse_attribute, print_notes, print_sentence,
 };
 use crate::args::delivery::{DeliverySettings, format_retry_policy};
 use crate::args::time;
 use crate::terminal::confirm::Confirmation;
 use crate::terminal::table::{Cell, Table, Tone};
-use crate::terminal::{CommandError, escape, pluralize};
+use crate::terminal::{CommandError, pluralize};
 
 /// Options for `skylark group`.
 #[derive(Debug, Args)]
@@ -195,10 +195,6 @@ impl Group {
     }
 }
 
-async fn find_group(cluster: &Cluster, name: &str) -> Result<GroupState, CommandError> {
-    Some(cluster.group(name).await).filter(GroupState::exists).ok_or_else(|| not_found(cluster, "group", name))
-}
-
 /// HTTP workers are not members, so only a diagnosis knows of them.
 fn state(group: &GroupState, diagnosis: Option<&GroupDiagnosis>) -> (&'static str, Tone) {
     if group.configs.values().any(|config| !config.consume_enable) {
@@ -255,7 +251,7 @@ impl ListGroups {
         for (summary, diagnosis) in summaries.iter_mut().zip(&diagnoses) {
             summary["diagnosis"] = diagnosis.to_json();
         }
-        self.scope.report(&cluster, json!({ "groups": summaries, "brokers": broker_names(&cluster) }), || {
+        self.scope.report(&cluster, json!({ "groups": summaries, "brokers": cluster.broker_names() }), || {
             let mut table = Table::new(&["GROUP", "STATE", "MEMBERS", "LAG", "DEAD-LETTERS", "TOPICS"]);
             let backlog = |count| {
                 if cluster.failures().is_empty() { Cell::backlog(count) } else { Cell::number(total(&cluster, count)) }
@@ -301,13 +297,13 @@ impl CreateGroup {
         plan.retain(|update| update.before.is_none());
         let updates = cluster.update_group(plan).await;
         let created: Vec<_> = updates.iter().map(|update| &*update.broker.name).collect();
-        let json = json!({ "group": name, "createdOn": created, "brokers": broker_names(&cluster) });
+        let json = json!({ "group": name, "createdOn": created, "brokers": cluster.broker_names() });
         self.scope.report(&cluster, json, || {
             for broker in &created {
                 print_sentence(&format!("Created group {name} on {broker}."));
             }
             if created.is_empty() && cluster.failures().is_empty() {
-                print_sentence(&format!("Group {name} already exists on {}.", broker_names(&cluster).join(", ")));
+                print_sentence(&format!("Group {name} already exists on {}.", cluster.broker_names().join(", ")));
             }
         })
     }
@@ -320,7 +316,7 @@ impl UpdateGroup {
         let plan = cluster.plan_group_change(name, &self.change(), false).await;
         self.scope.check_plan(&cluster, true)?;
         if plan.is_empty() {
-            return Err(not_found(&cluster, "group", name));
+            return Err(cluster.not_found("group", name).into());
         }
         let updates = cluster.update_group(plan).await;
         let broker = |GroupUpdate { broker, before, after }: &GroupUpdate| json!({ "broker": broker.name, "before": before.as_ref().map(settings_json), "after": settings_json(after) });
@@ -353,7 +349,7 @@ fn settings_json(config: &GroupConfig) -> Value {
 impl DescribeGroup {
     async fn run(self) -> Result<(), CommandError> {
         let cluster = self.scope.discover_all(&self.brokers.names, None).await?;
-        let group = find_group(&cluster, self.group.get()).await?;
+        let group = cluster.existing_group(self.group.get()).await?;
         let diagnosis = cluster.diagnose_groups(std::slice::from_ref(&group)).await.remove(0);
         let dead_letters = cluster.dead_letter_queues(Some(&group.name)).await;
         let mut json = summary_json(&group, Some(&diagnosis), &dead_letters);
@@ -367,11 +363,11 @@ impl DescribeGroup {
                 "retryPolicy": format_retry_policy(&config.retry_policy),
             })
         });
-        json["brokers"] = json!(broker_names(&cluster));
+        json["brokers"] = json!(cluster.broker_names());
         json["diagnosis"] = diagnosis.to_json();
         json["settings"] = settings.collect();
         json["attributes"] = Value::from_iter(attributes(&group));
-        json["differences"] = group.differences(&broker_names(&cluster)).iter().map(Difference::to_json).collect();
+        json["differences"] = group.differences(&cluster.broker_names()).iter().map(Difference::to_json).collect();
         json["subscriptions"] = Value::from_iter(group.subscriptions.clone());
         json["conflict"] = json!(group.conflict);
         json["clients"] =
@@ -414,7 +410,7 @@ fn attributes(group: &GroupState) -> OrdMap<&str, &str> {
 /// Formats one setting of a group. If the brokers disagree, lists the value on each of them. A broker without the group
 /// would create it with the defaults.
 fn setting(cluster: &Cluster, group: &GroupState, format: fn(&GroupConfig) -> String) -> Option<String> {
-    let brokers = broker_names(cluster);
+    let brokers = cluster.broker_names();
     let defaults = GroupConfig::new(&group.name);
     let value = |broker: &&str| format(group.configs.get(*broker).unwrap_or(&defaults));
     let first = format(group.configs.values().next()?);
@@ -458,14 +454,14 @@ fn print_group(cluster: &Cluster, group: &GroupState, diagnosis: &GroupDiagnosis
     summary.field("Topics", join(subscribed.iter().map(String::as_str)));
     summary.field("Lag", lag);
     summary.field("Dead letters", total(cluster, pending_dead_letters(dead_letters, &group.name)));
-    summary.field("Brokers", join(broker_names(cluster)));
+    summary.field("Brokers", join(cluster.broker_names()));
     summary.field("Orderly", setting(cluster, group, |config| config.orderly.to_string()));
     summary.field("Max retries", setting(cluster, group, |config| config.retry_max.to_string()));
     summary.field("Retry policy", setting(cluster, group, |config| format_retry_policy(&config.retry_policy)));
     if !attributes(group).is_empty() {
         summary.field("Attributes", setting(cluster, group, format_attributes));
     }
-    if let Some(names) = join(group.differences(&broker_names(cluster)).iter().map(|it| &*it.property)) {
+    if let Some(names) = join(group.differences(&cluster.broker_names()).iter().map(|it| &*it.property)) {
         summary.field("Differs in", Cell::from(names).tone(Tone::Warning));
     }
     let activity = &diagnosis.activity;
@@ -515,24 +511,16 @@ impl Reset {
     async fn run(self) -> Result<(), CommandError> {
         let name = self.group.get();
         let cluster = self.scope.discover(&self.brokers.names, None).await?;
-        let group = find_group(&cluster, name).await?;
-        let topics: OrdSet<&str> =
-            if self.topic.is_empty() { group.topics() } else { self.topic.iter().map(String::as_str).collect() };
+        let group = cluster.existing_group(name).await?;
         let timestamp = match self.to {
             StartFrom::First => 0,
             StartFrom::Time(at) => at.0.max(0),
             StartFrom::Last => -1,
         };
         cluster.warn_absent().await;
-        let plan = cluster.plan_reset(&group, &topics, timestamp).await;
+        let plan = cluster.plan_reset(&group, &self.topic, timestamp).await;
         self.scope.check_plan(&cluster, true)?;
-        if let Some(topic) = self.topic.iter().find(|topic| plan.queues.iter().all(|queue| queue.topic != **topic)) {
-            return Err(not_found(&cluster, "topic", topic));
-        }
-        if plan.queues.is_empty() {
-            let reason = format!("group {name} has no offsets or subscriptions; name a topic with --topic");
-            return Err(CommandError::Usage(escape::line(&reason)));
-        }
+        let plan = plan.map_err(CommandError::of_operation)?;
         let effect = |queues: &[QueueReset]| {
             let (replayed, skipped) = count_moves(queues);
             let queues = describe_queues(&group, queues);
@@ -603,21 +591,12 @@ impl DeleteGroup {
     async fn run(self) -> Result<(), CommandError> {
         let name = self.group.get();
         let cluster = self.scope.discover(&[], None).await?;
-        let group = find_group(&cluster, name).await?;
+        let group = cluster.existing_group(name).await?;
         let dead_letters = cluster.dead_letter_queues(Some(name)).await;
         cluster.warn_absent().await;
-        if cluster.has_running_bridge(name).await {
-            return Err(CommandError::Failed(escape::line(&format!(
-                "the bridge of group {name} is running, and would continue without its hold; stop the bridge first"
-            ))));
-        }
+        let deletable = cluster.check_group_deletion(&group).await;
         self.scope.check_plan(&cluster, false)?;
-        if !group.members.is_empty() {
-            return Err(CommandError::Failed(escape::line(&format!(
-                "group {name} has {}, which would recreate it; stop the consumers first (see `skylark group describe {name}`)",
-                pluralize(group.members.len(), "connected consumer")
-            ))));
-        }
+        deletable?;
         let retries: u64 = group.queues.iter().filter(|queue| queue.is_retry()).map(QueueLag::lag).sum();
         let effect = format!(
             "group {name} on {}: its offsets in {} (lag {}), {} to retry and {}",
@@ -632,14 +611,14 @@ impl DeleteGroup {
         let mut json = summary_json(&group, None, &dead_letters);
         json["dryRun"] = dry_run.into();
         json["retries"] = retries.into();
-        json["brokers"] = broker_names(&cluster).into();
+        json["brokers"] = cluster.broker_names().into();
         if !dry_run {
             cluster.delete_group(name).await;
         }
         self.scope.report(&cluster, json, || {
             if cluster.failures().is_empty() {
                 print_sentence(&format!("{} {effect}.", if dry_run { "Would delete" } else { "Deleted" }));
-            } else if let Some(brokers) = join(broker_names(&cluster)) {
+            } else if let Some(brokers) = join(cluster.broker_names()) {
                 print_sentence(&format!(
                     "Deleted group {name} on {brokers}. The routes of %RETRY%{name} and %DLQ%{name} may remain; \
                      remove them with `skylark topic delete`."

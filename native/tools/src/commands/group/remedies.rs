@@ -7,7 +7,7 @@ use skylark_core::record::properties::KEYS;
 use skylark_core::wire::names::retried_topic;
 use skylark_core::wire::request::QueueRef;
 
-use super::{GroupName, find_group};
+use super::GroupName;
 use crate::commands::scope::{Scope, print_sentence};
 use crate::terminal::confirm::Confirmation;
 use crate::terminal::table::Table;
@@ -57,7 +57,7 @@ impl Skip {
         let topic = &*self.topic;
         let id = self.queue;
         let cluster = self.scope.discover(std::slice::from_ref(&self.broker), None).await?;
-        let group = find_group(&cluster, name).await?;
+        let group = cluster.existing_group(name).await?;
         self.scope.check_plan(&cluster, false)?;
         let missing = || {
             let what = self
@@ -118,7 +118,7 @@ impl Unsubscribe {
         let name = self.group.get();
         let topic = &*self.topic;
         let cluster = self.scope.discover_all(&[], Some(topic)).await?;
-        let group = find_group(&cluster, name).await?;
+        let group = cluster.existing_group(name).await?;
         self.scope.check_plan(&cluster, false)?;
         let refuse = |reason| Err(CommandError::Failed(escape::line(&format!("group {name} {reason}"))));
         if group.subscriptions.contains_key(topic) {

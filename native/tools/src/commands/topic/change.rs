@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use skylark_admin::operator::{TopicChange, TopicUpdate, retains_dead_letters};
 use skylark_admin::topic_attributes::{
-    MESSAGE_TYPES, RETENTION_ATTRIBUTES, named_attributes, parse_minutes, parse_retention, parse_retention_size,
+    MESSAGE_TYPES, named_attributes, parse_minutes, parse_retention, parse_retention_size,
 };
 use skylark_admin::unreadable_queues_warning;
 use skylark_core::wire::types::TopicConfig;
@@ -13,7 +13,7 @@ use super::keep_order::KeepOrder;
 use super::show::{config_json, format_attributes, format_perm, total_messages};
 use crate::args::name::TopicName;
 use crate::commands::scope::{
-    BrokerFilter, Cluster, Scope, broker_names, not_found, parse_attribute, print_notes, print_sentence,
+    BrokerFilter, Cluster, Scope, parse_attribute, print_notes, print_sentence,
 };
 use crate::terminal::confirm::Confirmation;
 use crate::terminal::table::{Cell, Table, Tone};
@@ -131,7 +131,7 @@ impl Change {
             )));
         }
         if plan.is_empty() {
-            return Err(not_found(&cluster, "topic", topic));
+            return Err(cluster.not_found("topic", topic).into());
         }
         let (updates, shortened) = self.apply(&cluster, plan).await?;
         self.scope.report(&cluster, self.json(&updates, &shortened), || self.print_updates(&updates))
@@ -157,20 +157,7 @@ impl Change {
         plan: Vec<TopicUpdate>,
     ) -> Result<(Vec<TopicUpdate>, Value), CommandError> {
         let topic = self.topic.get();
-        let has_unread_queues = |update: &&TopicUpdate| update.after.write_queues > update.after.read_queues;
-        if self.read_queues.or(self.write_queues).is_some()
-            && let Some(TopicUpdate { after, .. }) = plan.iter().find(has_unread_queues)
-        {
-            return Err(CommandError::Usage(format!(
-                "the topic would have {} but only {}, so some new messages would be unreadable; pass --queues to set both",
-                pluralize(after.write_queues, "write queue"),
-                pluralize(after.read_queues, "read queue")
-            )));
-        }
-        let sets_retention = self.change().attributes.iter().any(|(name, _)| RETENTION_ATTRIBUTES.contains(&&**name));
-        if sets_retention && !self.brokers.names.is_empty() {
-            cluster.check_retention_scope(&plan).await?;
-        }
+        cluster.check_topic_plan(&self.change(), &plan).await.map_err(CommandError::of_operation)?;
         self.keys.warn(cluster, &plan).await;
         let shortening = cluster.shortening(&plan).await;
         let is_final = self.confirmation.yes;
@@ -183,7 +170,7 @@ impl Change {
             return Ok((plan, shortened));
         }
         let updates = self.keys.apply(&self.scope, cluster, vec![plan.clone()]).await?;
-        if is_final && sets_retention {
+        if is_final && self.change().sets_retention() {
             cluster.end_recovery(&updates).await;
         }
         cluster.warn_of_effects(&plan).await;
@@ -241,13 +228,10 @@ impl DeleteTopic {
     pub(super) async fn run(self) -> Result<(), CommandError> {
         let topic = self.topic.get();
         let cluster = self.scope.discover(&[], Some(topic)).await?;
-        let states = cluster.topic(topic).await;
+        let states = cluster.plan_topic_deletion(topic).await;
         let groups = cluster.topic_lag(topic).await;
         self.scope.check_plan(&cluster, false)?;
-        // An interrupted deletion can leave only the route.
-        if states.is_empty() && !cluster.has_route(topic).await {
-            return Err(not_found(&cluster, "topic", topic));
-        }
+        let states = states?;
         let queues: usize = states.iter().map(|state| state.queues.len()).sum();
         let messages = total_messages(&states);
         let lag = groups.values().sum::<u64>();
@@ -266,7 +250,7 @@ impl DeleteTopic {
         }
         let groups: Value = groups.iter().map(|(group, lag)| json!({ "group": group, "lag": lag })).collect();
         let (deleted, remaining): (Vec<&str>, Vec<&str>) =
-            brokers.iter().partition(|name| !dry_run && broker_names(&cluster).contains(name));
+            brokers.iter().partition(|name| !dry_run && cluster.broker_names().contains(name));
         let json = json!({
             "topic": topic,
             "dryRun": dry_run,

@@ -7,7 +7,7 @@ use skylark_core::ordered::OrdSet;
 
 use super::keep_order::KeepOrder;
 use super::show::{config_json, format_attributes, format_perm};
-use crate::commands::scope::{Scope, not_found, print_notes, print_sentence};
+use crate::commands::scope::{Scope, print_notes, print_sentence};
 use crate::terminal::confirm::{Confirmation, can_ask};
 use crate::terminal::table::{Cell, Table};
 use crate::terminal::{CommandError, escape, pluralize};
@@ -67,7 +67,7 @@ impl Extend {
         }
         match self.topics.iter().find(|topic| !extensible.contains(*topic)) {
             None => Ok(self.topics.iter().cloned().collect()),
-            Some(topic) if cluster.topic(topic).await.is_empty() => Err(not_found(&cluster, "topic", topic)),
+            Some(topic) if cluster.topic(topic).await.is_empty() => Err(cluster.not_found("topic", topic).into()),
             Some(topic) => Err(CommandError::Failed(escape::line(&format!(
                 "cannot extend topic {topic}: system topics and topics of type LITE stay on their broker; omit it"
             )))),

@@ -14,7 +14,7 @@ use skylark_core::wire::types::TopicConfig;
 
 use super::storage;
 use crate::args::name::TopicName;
-use crate::commands::scope::{BrokerFilter, Scope, check_complete, not_found};
+use crate::commands::scope::{BrokerFilter, Scope, check_complete};
 use crate::terminal::table::{Cell, Table, Tone};
 use crate::terminal::{CommandError, escape, print_line};
 
@@ -84,7 +84,7 @@ impl Show {
         let cluster = self.scope.discover_all(&self.brokers.names, Some(topic)).await?;
         let TopicDescription { states, storage, groups } = cluster.describe_topic(topic, true).await;
         if states.is_empty() {
-            return Err(not_found(&cluster, "topic", topic));
+            return Err(cluster.not_found("topic", topic).into());
         }
         let stored = storage::await_sizes(&cluster, &states, storage).await;
         let broker = |(state, storage): (&TopicState, &Option<TopicStorage>)| {
@@ -146,7 +146,7 @@ impl Show {
         cluster.skip_brokers_without_master();
         let states = cluster.topic(topic).await;
         if states.is_empty() {
-            return Err(not_found(&cluster, "topic", topic));
+            return Err(cluster.not_found("topic", topic).into());
         }
         if self.scope.json {
             print_line(&escape::json(&queues_json(&states)));
