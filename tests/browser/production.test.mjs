@@ -8,7 +8,7 @@ import { test } from "node:test";
 import { Guide } from "./guide.mjs";
 import { root } from "./support.mjs";
 
-const HEALTHY = "until skylark status; do sleep 0.2; done";
+const HEALTHY = "skylark status --wait 2m";
 
 test("three hosts lose no message through the loss and the replacement of each", () =>
   Guide.use(async (guide) => {
@@ -42,16 +42,19 @@ test("three hosts lose no message through the loss and the replacement of each",
       const signIn = `skylark admin getUser -u shop -b 10.0.0.3:${port}`;
       await guide.run(`${signIn} && ! (. ./first.env; ${signIn})`);
     }
+    const pids = () => [1, 2, 3].map((number) => readFileSync(join(dir, guide.host(number), "pid"), "utf8"));
+    const before = pids();
     await guide.follow(page["Restart or upgrade"]);
+    assert.equal(new Set([...before, ...pids()]).size, 6, "every host must have restarted");
     await clients.check();
 
+    await guide.run("! skylark peers replace mq 10.0.0.2 10.0.0.4 && ! grep -r 10.0.0.4 mq");
     await ssh(2, "stop");
-    await guide.run(
-      'until skylark status --json >status.json; grep -q \'"leader":"n[02]"\' status.json; do sleep 0.2; done',
-    );
-    const { leader } = JSON.parse(readFileSync(join(dir, "status.json"), "utf8")).raftGroups[0];
-    const address = `-b 10.0.0.${Number(leader.slice(1)) + 1}:`;
-    await guide.follow(page["With a new address"], (command) => command.replace("-b 10.0.0.1:", address));
+    await guide.run("! skylark peers can-stop 10.0.0.1 --wait 0s && skylark peers can-stop 10.0.0.2");
+    await guide.run("skylark peers replace mq 10.0.0.2 10.0.0.4");
+    // The page repeats the command.
+    await guide.follow(page["With a new address"]);
+    await guide.follow(page["Restart or upgrade"], (command) => command.replace("10.0.0.2 ", ""));
     // The new host must now count toward the majority.
     await ssh(1, "kill");
     await clients.check();

@@ -19,6 +19,7 @@ mod problem;
 pub mod replication;
 pub mod servers;
 mod settings;
+pub mod stop;
 pub mod survey;
 #[cfg(test)]
 mod tests;

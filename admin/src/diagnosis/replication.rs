@@ -39,6 +39,8 @@ pub struct RaftPeer {
     pub state: String,
     pub lag_bytes: Option<u64>,
     pub last_contact_ms: Option<u64>,
+    /// Whether the member votes, is ready and is up to date.
+    pub is_available: bool,
 }
 
 impl RaftPeer {
@@ -93,10 +95,11 @@ impl RaftGroup {
                 }
             }
         }
-        let is_available = |member: &&RaftPeer| {
-            member.is_voting() && member.lag_bytes < Some(max_lag(view)) && unready_reason(member).is_none()
-        };
-        let available = members.iter().filter(is_available).count() as u64;
+        for member in &mut members {
+            member.is_available =
+                member.is_voting() && member.lag_bytes < Some(max_lag(view)) && unready_reason(member).is_none();
+        }
+        let available = members.iter().filter(|member| member.is_available).count() as u64;
         let voters = || members.iter().zip(&may_vote).filter_map(|(member, may_vote)| may_vote.then_some(member));
         let up = voters().filter(|member| !member.is_down()).count();
         let all = voters().count();
@@ -144,7 +147,10 @@ impl RaftGroup {
                     remedy = "it is running, but not ready; resolve that problem in this list".into();
                 // Apache's DLedger, which reports no term, cannot remove a member at runtime.
                 } else if self.term.is_some() && self.leader.is_some() && self.has_quorum {
-                    let _ = write!(remedy, "; if its host is lost, remove {id} with `skylark admin removeMember`");
+                    let _ = match listed_peers(set) {
+                        Some(_) => write!(remedy, "; if its host is lost, run `skylark peers replace`"),
+                        None => write!(remedy, "; if its host is lost, remove {id} with `skylark admin removeMember`"),
+                    };
                 }
                 problems.push(
                     Problem::degraded("member-down", name, format!("{subject} {fault}"), remedy).with("member", &**id),
@@ -155,6 +161,7 @@ impl RaftGroup {
                 problems.push(Problem::degraded("member-lagging", name, message, LAG_REMEDY).with("member", &**id));
             }
         }
+        self.check_size(set, problems);
         // A node that was down during its removal does not learn of it.
         for (broker, details) in set.responding().filter(|(_, it)| self.leader.is_some() && seems_healthy(it)) {
             if let Some(id) = member_id(details).filter(|id| self.members.iter().all(|member| member.id != *id)) {
@@ -168,6 +175,28 @@ impl RaftGroup {
             }
         }
     }
+
+    /// Reports a group that tolerates fewer failures than its list of peers promises, or that has only two members.
+    fn check_size(&self, set: &ReplicaSet, problems: &mut Vec<Problem>) {
+        let name = &self.name;
+        let members = self.members.len();
+        let tolerated = |count: usize| count.saturating_sub(1) / 2;
+        if let Some(peers) = listed_peers(set).filter(|peers| tolerated(members) < tolerated(*peers)) {
+            let message =
+                format!("Raft group {name} has {}, but peers lists {peers} hosts", pluralize(members, "member"));
+            let remedy = "add a member with `skylark peers replace` or `skylark admin addMember`, or shorten peers";
+            problems.push(Problem::degraded("too-few-members", name, message, remedy));
+        } else if members == 2 {
+            let message = format!("Raft group {name} has two members, and stops if either one fails");
+            problems.push(Problem::degraded("two-members", name, message, "add a third member").into_warning());
+        }
+    }
+}
+
+/// Returns the number of hosts in the setting `peers`. The shortest list counts, because nodes get a new one in turn.
+fn listed_peers(set: &ReplicaSet) -> Option<usize> {
+    let lists = set.responding().filter_map(|(_, details)| details.settings.get("peers"));
+    lists.filter(|list| !list.is_empty()).map(|list| list.split([',', ';']).count()).min()
 }
 
 /// Returns whether a node is ready, or would be if it had a leader.
@@ -182,7 +211,7 @@ pub fn member_id(details: &Details) -> Option<String> {
     details.setting("dLegerSelfId").filter(|_| details.is_raft())
 }
 
-fn is_unchecked(broker: &SurveyedBroker) -> bool {
+pub(super) fn is_unchecked(broker: &SurveyedBroker) -> bool {
     matches!(broker.details, Err(ProbeFailure::Denied(..) | ProbeFailure::Invalid(_)))
 }
 
@@ -199,6 +228,7 @@ fn reported_member(member: &Value) -> RaftPeer {
         state: text("state"),
         lag_bytes: member["lagBytes"].as_u64(),
         last_contact_ms: member["lastContactMs"].as_u64(),
+        is_available: false,
     }
 }
 
@@ -211,6 +241,7 @@ fn configured_members(details: &Details, leader: Option<&str>) -> Vec<RaftPeer> 
         state: if leader == Some(id) { "leader" } else { "follower" }.into(),
         lag_bytes: None,
         last_contact_ms: None,
+        is_available: false,
     };
     peers.split(';').filter_map(|peer| peer.trim().split_once('-')).map(member).collect()
 }
@@ -286,8 +317,8 @@ fn check_replication(set: &ReplicaSet, problems: &mut Vec<Problem>) {
         let message = format!("broker {name} acknowledges sends without a second copy, because no slave is in sync");
         report("unreplicated", message, "restore a slave; promoting one before it has caught up loses messages");
     }
-    let required = master.setting::<usize>("inSyncReplicas").unwrap_or(1).saturating_sub(1);
-    if master.settings.get("brokerRole").is_some_and(|role| role == "SYNC_MASTER") && in_sync < required {
+    let required = master.required_slaves();
+    if in_sync < required {
         let message = format!(
             "sends to broker {name} are not confirmed: it needs {} and has {in_sync}",
             pluralize(required, "in-sync slave")

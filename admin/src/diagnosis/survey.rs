@@ -318,6 +318,12 @@ impl Details {
         cause == Some(Reason::NoRaftLeader)
     }
 
+    /// Returns the number of slaves that must be in sync for a master to confirm a send.
+    pub(super) fn required_slaves(&self) -> usize {
+        let is_sync = self.settings.get("brokerRole").is_some_and(|role| role == "SYNC_MASTER");
+        self.setting::<usize>("inSyncReplicas").filter(|_| is_sync).unwrap_or(1).saturating_sub(1)
+    }
+
     pub fn is_raft(&self) -> bool {
         self.setting("enableDLegerCommitLog") == Some(true)
     }

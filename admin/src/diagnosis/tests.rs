@@ -211,3 +211,57 @@ fn notes_list_the_largest_lag_first() {
     rank_by_count(&mut notes);
     assert_eq!(notes.map(|note| note.facts["count"].clone()), [143, 1, 137, 3]);
 }
+
+/// Returns the nodes of a Raft group that respond. `settings` applies to each.
+fn raft_nodes(states: &[&str], settings: &str) -> Vec<SurveyedBroker> {
+    let member = |(id, state)| json!({ "id": format!("n{id}"), "address": format!("host{id}:10912"), "state": state });
+    let view = json!({ "raft": { "term": 2, "members": states.iter().enumerate().map(member).collect::<Vec<_>>() } });
+    let node =
+        |id| broker(id as i64, &format!("enableDLegerCommitLog=true dLegerSelfId=n{id} {settings}"), view.clone());
+    (0..states.len()).filter(|id| states[*id] != "unreachable").map(node).collect()
+}
+
+#[test]
+fn group_with_fewer_members_than_its_peers_promise_is_degraded() {
+    let with = |members, peers| problems(raft_nodes(&["leader", "follower", "follower"][..members], peers));
+    assert_eq!(with(2, "peers=a,b,c"), (Health::Degraded, vec!["too-few-members"]));
+    assert_eq!(with(3, "peers=a,b,c,d,e"), (Health::Degraded, vec!["too-few-members"]));
+    assert_eq!(with(3, "peers=a,b,c,d"), (Health::Healthy, vec![]));
+    let notes = diagnose(&survey(raft_nodes(&["leader", "follower"], "peers="))).notes;
+    assert!(notes.iter().any(|note| note.kind == "two-members" && note.is_warning), "{notes:?}");
+}
+
+/// Returns the number of reasons why `host` cannot stop.
+fn obstacles(brokers: Vec<SurveyedBroker>, host: &str) -> Option<usize> {
+    super::stop::obstacles(&survey(brokers), &|address| address.starts_with(host)).map(|reasons| reasons.len())
+}
+
+#[test]
+fn raft_node_can_stop_if_a_majority_remains() {
+    for (third, host, expected) in [
+        ("follower", "host0", Some(0)),
+        ("follower", "host1", Some(0)),
+        ("follower", "host9", None),
+        ("follower", "ns", Some(1)),
+        ("unreachable", "host1", Some(1)),
+        ("unreachable", "host2", Some(0)),
+        ("recovering", "host0", Some(1)),
+        ("learner", "host1", Some(1)),
+        ("learner", "host2", Some(0)),
+    ] {
+        assert_eq!(obstacles(raft_nodes(&["leader", "follower", third], ""), host), expected, "{third} {host}");
+    }
+    let mut nodes = raft_nodes(&["leader", "follower", "follower"], "");
+    nodes[2].details = Err(ProbeFailure::Denied(None, "no permission".into()));
+    assert_eq!(obstacles(nodes, "host1"), Some(1), "an unchecked node must not count");
+}
+
+#[test]
+fn slave_can_stop_unless_its_master_needs_it() {
+    let pair = |settings| {
+        vec![broker(0, settings, json!({ "haConnectionInfo": [{ "inSync": true }] })), broker(1, "", json!(null))]
+    };
+    assert_eq!(obstacles(pair("brokerRole=SEMI_SYNC_MASTER"), "host0"), Some(1));
+    assert_eq!(obstacles(pair("brokerRole=SEMI_SYNC_MASTER"), "host1"), Some(0));
+    assert_eq!(obstacles(pair("brokerRole=SYNC_MASTER inSyncReplicas=2"), "host1"), Some(1));
+}

@@ -86,7 +86,7 @@ impl Invocation {
         })
     }
 
-    pub(crate) async fn request(&self, address: &str, request: &Request<'_>) -> Result<AdminResponse, CommandError> {
+    pub async fn request(&self, address: &str, request: &Request<'_>) -> Result<AdminResponse, CommandError> {
         self.request_raw(address, request).await?.into_result()
     }
 

@@ -145,7 +145,10 @@ pub fn parse(request: &Parts, has_body: bool) -> Result<ApiRequest, ApiError> {
             Operation::Stream(params)
         }
         _ => {
-            return Err(ApiError::bad_method("GET, POST, OPTIONS", "use POST to send a message, or GET to stream messages"));
+            return Err(ApiError::bad_method(
+                "GET, POST, OPTIONS",
+                "use POST to send a message, or GET to stream messages",
+            ));
         }
     };
     Ok(ApiRequest::Single(target, operation))

@@ -3,8 +3,8 @@
 
 use skylark_client::internal::tls::{parse_chain, read};
 use skylark_core::config::BrokerConfig;
-use skylark_core::wire::reason::Reason;
 use skylark_core::settings::{ClientAuth, TlsMode};
+use skylark_core::wire::reason::Reason;
 
 use crate::server::http::host_name;
 use crate::tls::certificate;

@@ -74,6 +74,8 @@ enum Command {
     Cluster(commands::cluster::LocalCluster),
     #[command(flatten)]
     Tool(skylark_tools::commands::Command),
+    /// Check that a host can stop, or replace it.
+    Peers(commands::peers::PeersCommand),
     /// Issue a token (JWT) for an application user, for trials.
     Token(commands::token::Token),
     /// Write secure settings, validate a configuration file, or show the effective settings.
@@ -168,6 +170,7 @@ fn run(command: Command, format: LogFormat) -> Result<(), CommandError> {
             Command::Bridge(bridge) => bridge.run().await,
             Command::Cluster(cluster) => cluster.run().await,
             Command::Tool(tool) => tool.run().await,
+            Command::Peers(peers) => peers.run().await,
             Command::Token(token) => token.run(),
             Command::Config(config) => config.run().await,
             Command::Completions(completions) => completions.run(),

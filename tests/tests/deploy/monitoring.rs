@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use serde_json::Value;
-use skylark_tests::skip;
+use skylark_tests::{TempDir, binary, skip};
 
 use super::cluster::{curl, poll};
 use super::manifests::{items, read, read_yaml, repository, text};
@@ -29,6 +29,23 @@ fn every_alert_rule_passes_its_unit_test() {
             "{name} is undocumented"
         );
     }
+}
+
+#[test]
+fn prometheus_accepts_the_file_of_config_init() {
+    if !is_prometheus_installed() {
+        return;
+    }
+    let dir = TempDir::new();
+    let mut init = Command::new(binary());
+    init.args(["config", "init", "--peers", "a,10.0.0.2,[fd00::3]"]).arg(dir.join("mq"));
+    assert!(init.output().expect("run skylark").status.success());
+    let file = dir.join("mq/prometheus.yml");
+    let output = Command::new("promtool").args(["check", "config"]).arg(&file).output().expect("run promtool");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
+    let config = read_yaml(&file).remove(0);
+    let targets: Vec<_> = items(&config["scrape_configs"][0]["static_configs"][0]["targets"]).map(text).collect();
+    assert_eq!(targets, ["10.0.0.2:10911", "[fd00::3]:10911", "a:10911"]);
 }
 
 /// Returns whether Prometheus is installed. If it is not, the caller must return, because the test is skipped.

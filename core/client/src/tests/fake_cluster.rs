@@ -164,7 +164,7 @@ impl Cluster {
             Request::Send(_) if now < self.next_send_at => {
                 self.throttled_sends += 1;
                 let refusal = Refusal::new(Code::SYSTEM_BUSY, "quota exceeded").with_reason(Reason::ClientQuota);
-                Reply::Refused(Refusal { retry_after_ms: Some(self.next_send_at.ms_since(now)), ..refusal })
+                Reply::Refused(Refusal { retry_after_ms: Some(self.next_send_at.ms_since(now) as u32), ..refusal })
             }
             Request::ClusterInfo => {
                 Reply::Body(ClusterInfo { brokers: self.broker_data(), ..ClusterInfo::default() }.encode())

@@ -7,5 +7,6 @@ pub(crate) mod completions;
 pub(crate) mod config;
 pub(crate) mod gateway;
 pub(crate) mod namesrv;
+pub(super) mod peers;
 pub(super) mod token;
 pub(crate) mod up;

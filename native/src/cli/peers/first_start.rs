@@ -34,7 +34,7 @@ const REFUSAL_DELAY: Duration = Duration::from_secs(1);
 const PROGRESS_INTERVALS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(30));
 
 const ADMIT: &str = "first change the group: restart its hosts with the new list if it has fewer than three, and otherwise use \
-                     `skylark admin addMember` and `removeMember`";
+                     `skylark peers replace` or `skylark admin addMember`";
 
 /// Returns the members with which this host must start.
 pub(super) async fn confirm_members(config: &BrokerConfig) -> Result<Members, CommandError> {

@@ -33,7 +33,7 @@ impl HostName {
     }
 
     /// Returns the host's IP addresses, or none if its name does not resolve. May block.
-    pub(super) fn resolve(&self) -> Vec<IpAddr> {
+    pub(crate) fn resolve(&self) -> Vec<IpAddr> {
         self.with_port(0).to_socket_addrs().into_iter().flatten().map(|address| address.ip().to_canonical()).collect()
     }
 }
@@ -82,7 +82,7 @@ pub(super) fn is_local(ip: IpAddr) -> bool {
 }
 
 /// Joins hosts or addresses as the setting does.
-pub(super) fn join(items: impl IntoIterator<Item = impl ToString>) -> String {
+pub(crate) fn join(items: impl IntoIterator<Item = impl ToString>) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",")
 }
 

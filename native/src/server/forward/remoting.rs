@@ -203,9 +203,7 @@ impl ForwardedSession {
             self.namesrv = self.door.directory.namesrvs.iter().find(|namesrv| *namesrv == to).cloned();
             let server = match self.namesrv {
                 Some(_) => self.door.connect(to, self.client).await.map(|_| None).map_err(Into::into),
-                None => {
-                    Box::pin(self.door.connect_registered(to, self.client)).await.map(Some)
-                }
+                None => Box::pin(self.door.connect_registered(to, self.client)).await.map(Some),
             };
             let reply = server.as_ref().map_or_else(|error| Reply::Refused(error.into()), |_| Reply::Done);
             self.pipe.send(&encode_reply(&call, &reply));

@@ -49,6 +49,11 @@ pub fn parse_duration(text: &str) -> Result<i64, String> {
     })
 }
 
+/// Like [`parse_duration`], but returns a `Duration`.
+pub fn parse_std_duration(text: &str) -> Result<std::time::Duration, String> {
+    Ok(std::time::Duration::from_millis(parse_duration(text)? as u64))
+}
+
 /// Parses a duration, or a plain number that counts units of `UNIT_MS`. Returns the duration in milliseconds.
 pub fn parse_duration_or<const UNIT_MS: u64>(text: &str) -> Result<u64, String> {
     match text.parse::<u64>() {

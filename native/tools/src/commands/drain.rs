@@ -9,8 +9,8 @@ use skylark_admin::CommandError::{Refused, Usage};
 use skylark_admin::operator::{self, DrainHost, DrainReport, READER_GRACE_MS, TopicHistory};
 use skylark_core::time::Unix;
 use skylark_core::wire::body::drain::{DrainState, Obligation, ObligationKind as Kind};
-use skylark_core::wire::reason::Reason;
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reason::Reason;
 
 use super::retire::parse_name;
 use super::scope::{Cluster, Scope, print_notes, print_sentence};

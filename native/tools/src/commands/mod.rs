@@ -16,7 +16,7 @@ mod produce;
 mod query;
 mod retire;
 pub mod scope;
-mod status;
+pub mod status;
 mod store;
 mod topic;
 mod user;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use futures::StreamExt;
 use futures::stream::FuturesOrdered;
-use skylark_client::{OutgoingMessage, Producer, SendOptions, SendResult};
+use skylark_client::{ClientError, OutgoingMessage, Producer, SendOptions, SendResult};
 use skylark_core::time::Unix;
 use tokio::io::BufReader;
 
@@ -177,35 +177,75 @@ impl Produce {
         // The futures are first polled in push order, so messages are sent and printed in input order.
         let mut sending = FuturesOrdered::new();
         let mut sent = 0;
-        let mut result = Ok(());
+        let mut line_number = 0_u64;
+        let mut failures = Vec::new();
         let mut reading = true;
         while reading || !sending.is_empty() {
             tokio::select! {
                 biased;
-                Some(outcome) = sending.next() => match outcome {
+                Some((number, outcome)) = sending.next() => match outcome {
                     Ok(outcome) => {
                         sent += 1;
                         self.print_result(&outcome);
                     }
                     Err(error) => {
                         reading = false;
-                        result = result.and(Err(CommandError::from(error)));
+                        failures.push((number, ClientError::to_string(&error)));
                     }
                 },
                 line = lines.next(), if reading && sending.len() < MAX_IN_FLIGHT => match line {
                     Ok(Some(body)) => {
+                        line_number += 1;
                         if !body.is_empty() {
-                            sending.push_back(producer.send_with(self.build_message(body), options));
+                            let send = producer.send_with(self.build_message(body), options);
+                            sending.push_back(async move { (line_number, send.await) });
                         }
                     }
                     Ok(None) => reading = false,
                     Err(error) => {
                         reading = false;
-                        result = Err(CommandError::Failed(format!("cannot read standard input: {error}")));
+                        line_number += 1;
+                        failures.push((line_number, format!("cannot read standard input: {error}")));
                     }
                 },
             }
         }
-        (sent, result)
+        (sent, check_lines(failures, line_number))
+    }
+}
+
+/// Returns an error that tells which lines remain to be sent. `failures` has line numbers up to `last`, with their errors.
+fn check_lines(mut failures: Vec<(u64, String)>, last: u64) -> Result<(), CommandError> {
+    failures.sort();
+    let Some((first, error)) = failures.first() else { return Ok(()) };
+    let numbers: Vec<_> = failures.iter().map(|(number, _)| number.to_string()).collect();
+    let remaining = match numbers.len() {
+        _ if last == 1 => String::new(),
+        count if count as u64 == last - first + 1 => format!(". To continue, send the input from line {first}"),
+        1 => format!(". To continue, send line {first}, and the input after line {last}"),
+        _ => format!(". To continue, send the lines {}, and the input after line {last}", numbers.join(", ")),
+    };
+    Err(CommandError::Failed(escape::line(&format!("line {first}: {error}{remaining}"))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_names_the_lines_that_remain() {
+        let message = |failed: &[u64], last| {
+            check_lines(failed.iter().map(|number| (*number, "refused".into())).collect(), last)
+                .map_err(|it| it.to_string())
+        };
+        assert_eq!(message(&[], 9), Ok(()));
+        assert_eq!(message(&[1], 1), Err("line 1: refused".into()));
+        assert_eq!(message(&[9, 8], 9), Err("line 8: refused. To continue, send the input from line 8".into()));
+        assert_eq!(
+            message(&[5], 9),
+            Err("line 5: refused. To continue, send line 5, and the input after line 9".into())
+        );
+        let expected = "line 2: refused. To continue, send the lines 2, 5, and the input after line 9";
+        assert_eq!(message(&[2, 5], 9), Err(expected.into()));
     }
 }

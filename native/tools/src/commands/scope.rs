@@ -117,7 +117,9 @@ pub fn check_plan(cluster: &Cluster, has_broker_flag: bool) -> Result<(), Comman
 
 fn check(cluster: &Cluster, consequence: &str, remedy: &str) -> Result<(), CommandError> {
     print_notes(cluster.take_notes());
-    cluster.require_complete(consequence).map_err(|error| CommandError::Failed(escape::line(&format!("{error}{remedy}"))))
+    cluster
+        .require_complete(consequence)
+        .map_err(|error| CommandError::Failed(escape::line(&format!("{error}{remedy}"))))
 }
 
 pub fn print_notes(notes: Vec<String>) {

@@ -6,6 +6,9 @@ use std::io;
 use encoding_rs::{Decoder, Encoding, UTF_8};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _};
 
+/// The length at which reading a line fails. No broker accepts a message of this size.
+const MAX_LINE_BYTES: usize = 16 << 20;
+
 /// Reads lines from a stream. A leading byte order mark is removed, and if it indicates UTF-16, lines are converted to
 /// UTF-8. All other bytes are passed through unchanged.
 pub struct Lines<R> {
@@ -30,6 +33,9 @@ impl<R: AsyncBufRead + Unpin> Lines<R> {
     /// Returns the next line without its line ending. This method is cancel safe.
     pub async fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
         while self.complete.is_empty() {
+            if self.partial.len() > MAX_LINE_BYTES {
+                return Err(io::Error::other("the line is longer than 16 MiB; split the input into shorter lines"));
+            }
             let chunk = self.input.fill_buf().await?.to_vec();
             self.input.consume(chunk.len());
             let is_last = chunk.is_empty();
@@ -87,6 +93,12 @@ mod tests {
             result.push(String::from_utf8_lossy(&line).into_owned());
         }
         result
+    }
+
+    #[tokio::test]
+    async fn endless_line_is_refused() {
+        let error = Lines::new(tokio::io::BufReader::new(tokio::io::repeat(b'x'))).next().await.expect_err("no end");
+        assert!(error.to_string().contains("longer than 16 MiB"), "{error}");
     }
 
     #[tokio::test]

@@ -2,10 +2,9 @@
 //!
 //! Invariant: the command never changes or replaces a file.
 
-use std::fs::{self, DirBuilder, File};
-use std::io::{self, Write as _};
+use std::fs::{self, DirBuilder};
 use std::net::IpAddr;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -15,7 +14,11 @@ use skylark_tools::args::paths;
 use skylark_tools::random::random_hex;
 use skylark_tools::terminal::{CommandError, print_line};
 
-use super::issue::{self, CA, CA_KEY, CERTIFICATE, CERTIFICATE_DAYS, KEY, SERVER_CA, SETTINGS, parse_name};
+use super::hosts::{BROKER_PORT, namesrv_line, peers_line, targets_line};
+use super::issue::{
+    self, ADMIN_ENVIRONMENT, CA, CA_KEY, CERTIFICATE, CERTIFICATE_DAYS, KEY, SCRAPE_FILE, SERVER_CA, SETTINGS,
+    parse_name, write_error, write_new,
+};
 use super::renew::Renew;
 use crate::cli::peers::list::{self, HostName};
 
@@ -60,17 +63,18 @@ impl Init {
         let key = KeyPair::generate()?;
         let password = random_hex()?;
         let ca = issue::new_ca(&ca_key)?;
-        let namesrvs: Vec<_> = peers.iter().map(|(host, port)| host.with_port(*port)).collect();
-        let listed: Vec<_> = namesrvs.iter().map(|address| address.strip_suffix(":9876").unwrap_or(address)).collect();
-        let namesrvs = if peers.is_empty() { DEFAULT_NAMESRV.into() } else { namesrvs.join(";") };
+        let local = list::parse(DEFAULT_NAMESRV).map_err(CommandError::Failed)?;
+        let servers = if peers.is_empty() { &local } else { peers };
         let ca_path = std::path::absolute(self.dir.join(CA))?;
         let files = [
             (CA_KEY, ca_key.serialize_pem()),
             (CA, ca.clone()),
-            ("admin.env", admin_environment(&namesrvs, &password, &ca_path)),
+            (ADMIN_ENVIRONMENT, admin_environment(&namesrv_line(servers), &password, &ca_path)),
+            (SCRAPE_FILE, scrape_file(&targets_line(servers, BROKER_PORT))),
+            ("prometheus.password", random_hex()?),
             (SERVER_CA, ca.clone()),
             (KEY, key.serialize_pem()),
-            (SETTINGS, settings(&self.address_setting(&listed), &password, &random_hex()?)),
+            (SETTINGS, settings(&self.address_setting(peers), &password, &random_hex()?)),
             (CERTIFICATE, issue::certificate(names, &key, &ca, &ca_key)?),
         ];
         let server = self.dir.join("server");
@@ -86,17 +90,18 @@ impl Init {
         let dir = self.dir.display();
         print_line(&format!(
             "Wrote {dir}, with a certificate for {} that is valid for {CERTIFICATE_DAYS} days.\n  \
-             server/    Copy to /etc/skylark on each host, or run: skylark up --config {dir}/{SETTINGS}\n  \
-             admin.env  Source this file to run commands as the super user\n  \
-             ca.pem     Give this file to clients\n  \
-             ca.key     Keep this file off the servers; it signs later certificates",
+             server/         Copy to /etc/skylark on each host, or run: skylark up --config {dir}/{SETTINGS}\n  \
+             admin.env       Source this file to run commands as the super user\n  \
+             ca.pem          Give this file to clients\n  \
+             ca.key          Keep this file off the servers; it signs later certificates\n  \
+             prometheus.yml  Scrapes the servers; its comment has the commands that create its user",
             names.join(", ")
         ));
         Ok(())
     }
 
     /// Returns the line that tells the servers their addresses, if the options determine them.
-    fn address_setting(&self, peers: &[&str]) -> String {
+    fn address_setting(&self, peers: &[(HostName, u16)]) -> String {
         let name = self.names.iter().map(HostName::to_string).collect::<Vec<_>>().concat();
         // The routes would otherwise have an IP address, which the certificate does not cover.
         let is_only_name =
@@ -104,7 +109,7 @@ impl Init {
         match peers {
             [] if is_only_name => format!("brokerIP1={name}\n"),
             [] => String::new(),
-            _ => format!("peers={}\n", peers.join(",")),
+            _ => peers_line(peers) + "\n",
         }
     }
 }
@@ -125,22 +130,30 @@ tls.client.trustCertPath=${{config.dir}}/ca.pem
 }
 
 /// Returns a shell script that sets the connection options of `skylark` commands.
-fn admin_environment(namesrvs: &str, password: &str, ca: &Path) -> String {
+fn admin_environment(namesrv_line: &str, password: &str, ca: &Path) -> String {
     let ca = ca.to_string_lossy().replace('\'', r"'\''");
     format!(
-        "export NAMESRV_ADDR='{namesrvs}'\nexport ROCKETMQ_ACCESS_KEY=admin\nexport ROCKETMQ_SECRET_KEY={password}\n\
+        "{namesrv_line}\nexport ROCKETMQ_ACCESS_KEY=admin\nexport ROCKETMQ_SECRET_KEY={password}\n\
          export SKYLARK_TLS_ENABLE=true\nexport SKYLARK_TLS_CLIENT_TRUST_CERT_PATH='{ca}'\n"
     )
 }
 
-/// Creates a file, which only its owner can read unless it is a certificate.
-pub(super) fn write_new(path: &Path, text: &str) -> Result<(), CommandError> {
-    let mode = if path.extension().is_some_and(|extension| extension == "pem") { 0o644 } else { 0o600 };
-    let mut file = File::options().write(true).create_new(true).mode(mode).open(path).map_err(write_error(path))?;
-    let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
-    written.inspect_err(|_| drop(fs::remove_file(path))).map_err(write_error(path))
-}
+/// Returns a Prometheus configuration. Prometheus resolves its paths against the file's directory.
+fn scrape_file(targets_line: &str) -> String {
+    format!(
+        r"# Keep ca.pem and prometheus.password beside this file. To create the user, run in this directory:
+#   skylark user create prometheus --password-stdin <prometheus.password
+#   skylark user grant prometheus --resource 'Cluster:*' --actions get
+global:
+  scrape_interval: 15s
 
-fn write_error(path: &Path) -> impl FnOnce(io::Error) -> CommandError {
-    move |error| CommandError::Failed(format!("cannot create {}: {error}; choose another directory", path.display()))
+scrape_configs:
+  - job_name: skylark-broker
+    scheme: https
+    tls_config: {{ca_file: ca.pem}}
+    basic_auth: {{username: prometheus, password_file: prometheus.password}}
+    static_configs:
+{targets_line}
+"
+    )
 }

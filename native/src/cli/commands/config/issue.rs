@@ -1,6 +1,10 @@
 //! The files and the certificates of `skylark config init` and `skylark config renew`.
 
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write as _};
 use std::net::IpAddr;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rcgen::{
@@ -21,12 +25,35 @@ pub(super) const DAY: Duration = Duration::from_hours(24);
 
 pub(super) const CA: &str = "ca.pem";
 pub(super) const CA_KEY: &str = "ca.key";
+pub(super) const ADMIN_ENVIRONMENT: &str = "admin.env";
+pub(super) const SCRAPE_FILE: &str = "prometheus.yml";
 pub(super) const SERVER_CA: &str = "server/ca.pem";
 pub(super) const SETTINGS: &str = "server/broker.conf";
 pub(super) const CERTIFICATE: &str = "server/server.pem";
 pub(super) const KEY: &str = "server/server.key";
 
-pub(super) fn parse_name(text: &str) -> Result<HostName, String> {
+/// Creates a file, which only its owner can read unless it is a certificate.
+pub(super) fn write_new(path: &Path, text: &str) -> Result<(), CommandError> {
+    let mode = if path.extension().is_some_and(|extension| extension == "pem") { 0o644 } else { 0o600 };
+    let mut file = File::options().write(true).create_new(true).mode(mode).open(path).map_err(write_error(path))?;
+    let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+    written.inspect_err(|_| drop(fs::remove_file(path))).map_err(write_error(path))
+}
+
+pub(super) fn write_error(path: &Path) -> impl FnOnce(io::Error) -> CommandError {
+    move |error| CommandError::Failed(format!("cannot create {}: {error}; choose another directory", path.display()))
+}
+
+/// Replaces a file at once, because a running server may read it at any time.
+pub(super) fn replace_file(path: &Path, text: &str, permissions: Permissions) -> Result<(), CommandError> {
+    let new = path.with_added_extension("new");
+    drop(fs::remove_file(&new));
+    write_new(&new, text)?;
+    fs::set_permissions(&new, permissions)?;
+    Ok(fs::rename(new, path)?)
+}
+
+pub(crate) fn parse_name(text: &str) -> Result<HostName, String> {
     let is_valid = is_host(text.trim().trim_start_matches("*.")) || text.trim().parse::<IpAddr>().is_ok();
     is_valid.then(|| HostName::of(text.trim())).ok_or("expected a host name or an IP address, without a port".into())
 }

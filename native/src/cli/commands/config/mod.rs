@@ -1,5 +1,6 @@
 //! `skylark config`: writes and validates configuration files, and shows and changes the effective settings.
 
+mod hosts;
 mod init;
 mod issue;
 mod renew;
@@ -19,6 +20,9 @@ use skylark_tools::eprint_line;
 use skylark_tools::terminal::table::Table;
 use skylark_tools::terminal::{CommandError, print_line};
 
+pub(super) use self::hosts::HostFiles;
+pub(super) use self::issue::parse_name;
+pub(super) use self::renew::Renew;
 use crate::cli::cluster_access;
 use crate::cli::peers::Peers;
 use crate::cli::settings::schema::{AnyBrokerSchema, NamesrvSchema, Schema};
@@ -47,7 +51,7 @@ enum ConfigCommand {
     Init(init::Init),
     /// Issue a new certificate with the same CA, names and passwords. Running servers load it without a restart.
     #[command(after_help = "Examples:\n  skylark config renew mq\n  skylark config renew mq --names 10.0.0.4")]
-    Renew(renew::Renew),
+    Renew(Renew),
     /// Validate a configuration file and the TLS files that it names, and report every error.
     #[command(after_help = "Example:\n  skylark config check broker.conf --dir /var/lib/skylark")]
     Check {

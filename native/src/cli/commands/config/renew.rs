@@ -4,8 +4,9 @@
 //! - The keys, the passwords, the CA's identity and the certificate's names stay, so no client is locked out.
 //! - No file changes unless the new certificate verifies for every name.
 
-use std::fs;
+use std::fs::Permissions;
 use std::net::IpAddr;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -18,23 +19,28 @@ use skylark_tools::terminal::{CommandError, print_line};
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{ASN1Time, FromDer as _, X509Certificate};
 
-use super::init::write_new;
 use super::issue::{self, CA, CA_KEY, CERTIFICATE, CERTIFICATE_DAYS, DAY, KEY, SERVER_CA, SETTINGS, parse_name};
 use crate::cli::peers::list::{self, HostName};
 use crate::tls::certificate::verify;
 
 #[derive(Debug, Args)]
-pub(super) struct Renew {
+pub(crate) struct Renew {
     /// Directory that `skylark config init` wrote, with its ca.key.
     #[arg(value_parser = paths::parser())]
-    pub(super) dir: PathBuf,
+    pub(crate) dir: PathBuf,
     /// Host names or IP addresses to add to the certificate, separated by `,`; can be repeated.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',', value_parser = parse_name)]
-    pub(super) names: Vec<HostName>,
+    pub(crate) names: Vec<HostName>,
 }
 
 impl Renew {
     pub(super) fn run(self) -> Result<(), CommandError> {
+        self.renew()?;
+        print_line("Copy the certificate to each server. A running server loads it within a second.");
+        Ok(())
+    }
+
+    pub(crate) fn renew(&self) -> Result<(), CommandError> {
         if !self.dir.join(CA_KEY).exists() {
             return Err(CommandError::Usage(format!(
                 "{} does not exist; pass the directory that `skylark config init` wrote",
@@ -52,11 +58,13 @@ impl Renew {
         } else {
             self.verify(&certificate, &names, SERVER_CA, &read(&self.path(SERVER_CA))?)?;
         }
-        files.into_iter().try_for_each(|(name, text)| self.replace(name, text))?;
+        for (name, text) in files {
+            // A server in a container runs as another user, whatever the umask here.
+            issue::replace_file(&self.dir.join(name), text, Permissions::from_mode(0o644))?;
+        }
 
         print_line(&format!(
-            "Wrote {} for {}, valid for {CERTIFICATE_DAYS} days, and verified it against {CA}.\n\
-             Copy it to each server. A running server loads it within a second.",
+            "Wrote {} for {}, valid for {CERTIFICATE_DAYS} days, and verified it against {CA}.",
             self.path(CERTIFICATE),
             names.join(", ")
         ));
@@ -139,17 +147,6 @@ impl Renew {
                 .map_err(|error| self.invalid(name, format!("it rejects a new certificate for {host} ({error})")))?;
         }
         Ok(())
-    }
-
-    /// Replaces a file at once, because a running server may read it at any time.
-    fn replace(&self, name: &str, text: &str) -> Result<(), CommandError> {
-        let path = self.dir.join(name);
-        let new = path.with_extension("new.pem");
-        drop(fs::remove_file(&new));
-        write_new(&new, text)?;
-        // A server in a container runs as another user, whatever the umask here.
-        fs::set_permissions(&new, std::os::unix::fs::PermissionsExt::from_mode(0o644))?;
-        Ok(fs::rename(new, path)?)
     }
 }
 

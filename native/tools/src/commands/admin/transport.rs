@@ -12,9 +12,9 @@ use skylark_client::internal::socket;
 use skylark_client::internal::socket::Socket;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::frame::MAX_FRAME;
+use skylark_core::wire::front_door::{TUNNELED, tunnel_request};
 use skylark_core::wire::reason::Reason;
 use skylark_core::wire::response::Response;
-use skylark_core::wire::front_door::{TUNNELED, tunnel_request};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf};
 
 use crate::net::exchange::Parsed;

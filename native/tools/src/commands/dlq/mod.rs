@@ -15,9 +15,7 @@ use skylark_core::wire::names::BRIDGE_GROUP_PREFIX;
 
 use self::select::{Filter, Targets};
 use super::group::GroupName;
-use super::scope::{
-    BrokerFilter, Cluster, Scope, check_complete, print_notes, print_sentence, with_progress,
-};
+use super::scope::{BrokerFilter, Cluster, Scope, check_complete, print_notes, print_sentence, with_progress};
 use crate::shutdown::ShutdownSignal;
 use crate::terminal::confirm::Confirmation;
 use crate::terminal::table::{Cell, Table};

@@ -15,9 +15,7 @@ use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::body::lite::LiteLag;
 use skylark_core::wire::light::LiteTopic;
 
-use super::scope::{
-    BrokerFilter, Cluster, Scope, parse_attribute, print_notes, print_sentence,
-};
+use super::scope::{BrokerFilter, Cluster, Scope, parse_attribute, print_notes, print_sentence};
 use crate::args::delivery::{DeliverySettings, format_retry_policy};
 use crate::args::time;
 use crate::terminal::confirm::Confirmation;

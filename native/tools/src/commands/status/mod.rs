@@ -7,7 +7,7 @@
 
 pub(super) mod bridges;
 mod output;
-mod probe;
+pub mod probe;
 mod summary;
 
 use std::time::Duration;
@@ -19,8 +19,7 @@ use skylark_admin::diagnosis::{Health, diagnose};
 use skylark_core::time::Unix;
 use skylark_core::wire::request::{Admin, Request};
 
-use self::probe::TimedTransport;
-use super::admin::transport::set_tls;
+use self::probe::{Patience, prober};
 use crate::args::cluster::ClusterArgs;
 use crate::args::time;
 use crate::terminal::{CommandError, escape, print_line};
@@ -29,6 +28,7 @@ use crate::terminal::{CommandError, escape, print_line};
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     skylark status\n  \
+    skylark status --wait 2m\n  \
     skylark status -n '10.0.0.1:9876;10.0.0.2:9876' --expect orders-a,orders-b --json\n\n\
     The exit code is 0 if the cluster is healthy, 3 if it is degraded, and 4 if it is unavailable (it accepts no \
     messages). The exit code is 1 if the health is unknown, for example because the user lacks the Get permission on \
@@ -43,6 +43,9 @@ pub struct Status {
     /// Time to wait for each response, from 1ms to 10s.
     #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = parse_timeout)]
     timeout: Duration,
+    /// Repeat the check until the cluster is healthy, for at most this long, and print the last result.
+    #[arg(long, value_name = "DURATION", value_parser = time::parse_std_duration)]
+    wait: Option<Duration>,
     /// Acknowledge the lost messages that this run reports, so that later runs omit them.
     #[arg(long)]
     acknowledge: bool,
@@ -60,13 +63,17 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
 
 impl Status {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
-        let transport = TimedTransport { timeout: self.timeout };
-        set_tls(self.cluster.tls.connector()?);
-        let namesrvs = self.cluster.namesrv.split(';').map(String::from).collect();
-        let prober = Invocation::new(transport, namesrvs, self.cluster.auth.credentials()?);
+        let prober = prober(&self.cluster, self.timeout)?;
         let expected: Vec<_> = self.expect.into_iter().map(|name| Expected { name, address: String::new() }).collect();
-        let survey = survey::collect(&prober, &expected).await;
-        let diagnosis = diagnose(&survey);
+        let mut patience = Patience::new(self.wait.unwrap_or_default());
+        let (survey, diagnosis) = loop {
+            let survey = survey::collect(&prober, &expected).await;
+            let diagnosis = diagnose(&survey);
+            match diagnosis.problems.first() {
+                Some(worst) if patience.wait(&worst.message).await => {}
+                _ => break (survey, diagnosis),
+            }
+        };
         let summary = summary::collect(&prober, &survey).await;
         if self.json {
             print_line(&escape::json(&output::to_json(&survey, &diagnosis, &summary)));

@@ -203,7 +203,7 @@ pub(super) fn to_json(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary)
         })
     });
     let raft_groups = diagnosis.raft_groups.iter().map(|group| {
-        let members = group.members.iter().map(|RaftPeer { id, address, state, lag_bytes, last_contact_ms }| {
+        let members = group.members.iter().map(|RaftPeer { id, address, state, lag_bytes, last_contact_ms, .. }| {
             json!({ "id": id, "address": address, "state": state, "lagBytes": lag_bytes, "lastContactMs": last_contact_ms })
         });
         json!({

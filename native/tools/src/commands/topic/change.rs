@@ -12,9 +12,7 @@ use skylark_core::wire::types::TopicConfig;
 use super::keep_order::KeepOrder;
 use super::show::{config_json, format_attributes, format_perm, total_messages};
 use crate::args::name::TopicName;
-use crate::commands::scope::{
-    BrokerFilter, Cluster, Scope, parse_attribute, print_notes, print_sentence,
-};
+use crate::commands::scope::{BrokerFilter, Cluster, Scope, parse_attribute, print_notes, print_sentence};
 use crate::terminal::confirm::Confirmation;
 use crate::terminal::table::{Cell, Table, Tone};
 use crate::terminal::{CommandError, pluralize};
