@@ -49,6 +49,7 @@ test("three hosts lose no message through the loss and the replacement of each",
     await clients.check();
 
     await guide.run("! skylark peers replace mq 10.0.0.2 10.0.0.4 && ! grep -r 10.0.0.4 mq");
+    await guide.run('skylark peers replace mq 10.0.0.4 10.0.0.2 | grep "^Nothing to do"');
     await ssh(2, "stop");
     await guide.run("! skylark peers can-stop 10.0.0.1 --wait 0s && skylark peers can-stop 10.0.0.2");
     await guide.run("skylark peers replace mq 10.0.0.2 10.0.0.4");

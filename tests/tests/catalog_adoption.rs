@@ -60,6 +60,7 @@ fn safest_settings_prevail_at_adoption_and_then_only_a_command_changes_them() {
     await_setting(&operator, "fileReservedTime", "720", 2);
     await_setting(&operator, "flushDiskType", "SYNC_FLUSH", 2);
 
+    assert!(operator.try_run("config set fileReservedTime=1 fileReservedTime=2").stderr.contains("given twice"));
     operator.run("config set fileReservedTime=100 flushDiskType=ASYNC_FLUSH");
     assert!(b.stop().success());
     let b = cluster.start_broker("b", "fileReservedTime=1");

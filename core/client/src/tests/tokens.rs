@@ -265,7 +265,10 @@ fn send_waits_for_the_quota_if_its_timeout_allows() {
             },
         );
         device.advance(200);
-        assert!(device.world.sent(ids[5]).unwrap_err().message.contains("retry after"));
+        assert_eq!(
+            device.world.sent(ids[5]).unwrap_err().reason,
+            Some(skylark_core::wire::reason::Reason::ClientQuota)
+        );
         assert_eq!(device.world.cluster.throttled_sends, 5, "no send is repeated early");
         device.advance(9_000);
         let offsets: Vec<_> = ids[..5].iter().map(|id| device.world.sent(*id).unwrap()[0].offset.unwrap()).collect();

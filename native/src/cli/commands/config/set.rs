@@ -23,6 +23,10 @@ fn parse_setting(text: &str) -> Result<(String, String), String> {
 
 impl Set {
     pub(super) async fn run(self) -> Result<(), CommandError> {
+        let mut keys = std::collections::BTreeSet::new();
+        if let Some((key, _)) = self.settings.iter().find(|(key, _)| !keys.insert(key)) {
+            return Err(CommandError::Usage(format!("{key} is given twice, so nothing was changed; pass one value")));
+        }
         let cluster = self.scope.discover(&[], None).await?;
         cluster.skip_brokers_without_master();
         let brokers = cluster.set_broker_settings(&self.settings).await?;

@@ -59,10 +59,19 @@ struct Plan {
 impl Replace {
     pub(super) async fn run(self) -> Result<(), CommandError> {
         let Self { old, new, .. } = &self;
-        let files = HostFiles::read(&self.dir)?.replace_host(old, new)?;
+        let files = HostFiles::read(&self.dir)?;
+        let is_old_listed = files.lists(old);
+        let files = files.replace_host(old, new)?;
         let prober = prober(&self.cluster, DEFAULT_TIMEOUT)?;
         let mut patience = Patience::new(self.wait);
         let plan = self.plan(&prober, &files, &mut patience).await?;
+        if !is_old_listed && plan.add.is_none() && plan.remove.is_none() {
+            print_line(&format!(
+                "Nothing to do: {new} is already a member, and {old} is not. If this is not a repeated command, check the \
+                 addresses; the host to remove comes first."
+            ));
+            return Ok(());
+        }
         self.confirm(&plan)?;
         if self.confirmation.dry_run {
             print_line("Dry run: nothing was changed.");
@@ -74,7 +83,7 @@ impl Replace {
         let dir = self.dir.display();
         print_line(&format!(
             "Replaced {old} by {new}. The group tolerates one failure fewer until {new} has the data. Next:\n  \
-             1. Copy {dir}/server to all hosts, and start {new} with an empty data directory.\n  \
+             1. Copy {dir}/server to all hosts, and start the new host {new}.\n  \
              2. Source {dir}/admin.env again.\n  \
              3. Restart each other host after `skylark peers can-stop HOST`, so that it registers with the new NameServer."
         ));
