@@ -40,7 +40,7 @@ describe("hosts", { concurrency: 3 }, () => {
     const host = await start(t, "workerd", OPEN_ACCESS);
     const client = await connect(t, host);
     const stopSampling = await sampleHeap(t, host);
-    const producer = client.producer({ compress: false });
+    const producer = client.producer();
     await client.admin.createTopic("backlog");
     const [small, large] = [randomBytes(16 << 10), randomBytes(4 * MIB)];
     const sendSmall = () => producer.send({ topic: "backlog", body: small });
@@ -88,7 +88,7 @@ describe("hosts", { concurrency: 3 }, () => {
 
       const client = await connect(t, host);
       await client.admin.createTopic("orders");
-      const producer = client.producer({ retries: 0, compress: false });
+      const producer = client.producer({ retries: 0 });
       const acknowledged = [];
       const send = async (size, count) => {
         for (let sent = 0; sent < count; sent++) {
@@ -176,7 +176,7 @@ describe("hosts", { concurrency: 3 }, () => {
     const host = await start(t, "workerd", { ...OPEN_ACCESS, storageBytes: 32 * MIB, settings });
     const client = await connect(t, host);
     await client.admin.createTopic("big");
-    const [producer, body] = [client.producer({ compress: false }), randomBytes(MIB / 2)];
+    const [producer, body] = [client.producer(), randomBytes(MIB / 2)];
     for (let sent = 0; sent < 80; sent++) await producer.send({ topic: "big", body });
     const { databaseSize } = await host.get("/state");
     assert.ok(databaseSize < 32 * MIB, `${databaseSize} bytes`);

@@ -122,7 +122,7 @@ test("a page of 1,000 queues reads only the queues that it needs, over one conne
 test("a page of large messages ends early, and the next page continues", async () => {
   await createTopic(single, "large", 2);
   const body = (index) => Buffer.concat([Buffer.of(index), Buffer.alloc(index % 4 === 0 ? 10 : 4_000_000, 7)]);
-  const producer = client.producer({ compress: false });
+  const producer = client.producer();
   for (let index = 0; index < 14; index++) await producer.send({ topic: "large", body: body(index) });
   const pages = await allPages((cursor) => operator.listMessages("large", { cursor }));
   const sizes = pages.map(({ messages }) => messages.reduce((sum, message) => sum + message.body.length, 0));

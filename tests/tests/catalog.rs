@@ -83,7 +83,7 @@ fn old_cluster_adopts_a_catalog_without_widening_rights() {
         Some(operator.settled(3)["overrides"].to_string()).filter(|it| it.contains("early") && it.contains("orders"))
     });
     assert!(!overrides.contains("alice"), "{overrides}");
-    assert!(operator.run("status").stdout.contains("message.dedup"), "the topic still differs");
+    assert!(operator.try_run("status").stdout.contains("message.dedup"), "the topic still differs");
     assert_eq!(operator.run("consume orders -g billing --count 800").stdout.lines().count(), 800);
 
     let c = start("c", settings("ns") + "\nbrokerName=broker-c");

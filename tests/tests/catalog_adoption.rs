@@ -51,7 +51,7 @@ fn safest_settings_prevail_at_adoption_and_then_only_a_command_changes_them() {
     let settings = [("a", "fileReservedTime=24"), ("b", "fileReservedTime=720\nflushDiskType=ASYNC_FLUSH")];
     for (name, settings) in settings {
         let broker = cluster.start_broker(name, &(without_catalog(&operator.0) + settings));
-        broker.create_topic("orders", 1);
+        broker.connect().create_topic("orders", 1);
         assert!(broker.stop().success());
     }
     let [_a, b] = settings.map(|(name, settings)| cluster.start_broker(name, settings));

@@ -93,7 +93,10 @@ fn full_disk(options: &Options) {
         send(&mut conn, &mut acked).expect("the disk has free space");
     }
     // Fill the disk while the server runs. Sends succeed until the preallocated space is used up.
+    // A save during the fill would free the store's reserve, and the ballast would take that space too.
+    server.set_paused(true);
     fill(&ballast);
+    server.set_paused(false);
     let refusals = collect_refusals(&mut conn, &mut acked);
     assert!(refusals.iter().all(|remark| remark.contains("disk") && remark.contains("full")), "{refusals:?}");
     // Small messages may still fit on the disk, so the server's log must not claim that all messages are rejected.

@@ -168,11 +168,11 @@ impl Cluster {
         own_topics.retain(|topic| topic.name != RESEND_LOG);
         let cluster_of = |name: &str| registered.iter().find(|it| it.name == name).map(|it| &it.cluster);
         others.retain(|(host, _)| !plan.is_registered || cluster_of(&host.name) == cluster_of(broker));
-        if !plan.knows_topics {
-            // A former home has a read-only copy of the parent.
-            let copies = plan.lite_parents.iter().filter_map(|name| others.iter().find_map(|(_, all)| all.get(name)));
-            own_topics.extend(copies.map(|copy| TopicConfig { perm: copy.perm | WRITE, ..copy.clone() }));
-        }
+        // A former home has a read-only copy of a parent. The catalog lacks a parent that moved just before the broker left.
+        let unlisted = plan.lite_parents.iter().filter(|name| own_topics.iter().all(|topic| topic.name != **name));
+        let copies = unlisted.filter_map(|name| others.iter().find_map(|(_, all)| all.get(name)));
+        let copies: Vec<_> = copies.map(|copy| TopicConfig { perm: copy.perm | WRITE, ..copy.clone() }).collect();
+        own_topics.extend(copies);
         plan.new_placements = self.place_topics(own_topics, others).await?;
         plan.abandoned = match self.broker(broker).filter(|_| plan.is_registered) {
             Some(master) if self.drain_status(master, &[]).await?.is_some() => Some(self.obligations(master).await?),

@@ -183,7 +183,7 @@ test("maxLogBytes bounds the file, and a cache smaller than a message serves eve
   const options = { storage: newPath(), maxLogBytes: 16 * MIB, residentBytes: 0 };
   const body = randomBytes(MIB / 2);
   const writer = await closing(t, openBroker(options));
-  const producer = (await writer.connect({ timeout: 30_000 })).producer({ compress: false });
+  const producer = (await writer.connect({ timeout: 30_000 })).producer();
   const times = [];
   for (let number = 0; number < 80; number++) {
     times.push(new Date());
@@ -234,7 +234,7 @@ test("a topic with a retention outlives other traffic, a reopening and an import
     const broker = await closing(t, openBroker(store));
     if (sent.length === 0) await (await broker.operator()).apply({ topics: { audit, clicks: { queues: 1 } } });
     const client = await broker.connect({ timeout: 30_000 });
-    const producer = client.producer({ compress: false });
+    const producer = client.producer();
     for (let round = 0; round < 30; round++) {
       const message = { topic: "audit", lite: "ann", body: "signed in", keys: `k${sent.length}` };
       sent.push(identify(await producer.send(message)));
@@ -267,7 +267,7 @@ test("the native broker imports an export, and closing the broker cancels one", 
 
 test("initialArchive creates a store with the broker's name, and never replaces one", async (t) => {
   const source = await closing(t, openBroker({ storage: newPath() }));
-  const producer = (await source.connect({ timeout: 30_000 })).producer({ compress: false });
+  const producer = (await source.connect({ timeout: 30_000 })).producer();
   // The import of these messages takes more than one transaction.
   const message = { topic: "orders", body: randomBytes(3 * MIB) };
   const { queue } = await producer.send(message);

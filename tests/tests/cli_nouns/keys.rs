@@ -84,7 +84,7 @@ fn keys_and_topics_stay_with_a_broker_that_is_down() {
         serde_json::from_slice::<Value>(&route.body).expect("JSON")["orderTopicConf"].take()
     };
     assert_eq!(["both", "fifo"].map(order_conf), [Value::Null, json!("a:2;b:2")]);
-    cli.fails("topic update both --queues 4 --keep-order", 1, "is also on a, which is unavailable");
+    cli.fails("topic update both --queues 4 --keep-order", 1, "a is not a registered master");
 
     let a = start_broker(&cluster, "a");
     assert_eq!(KEYS.map(|key| sender.send("both", key)), ["a0", "a1", "b0", "b1"]);
