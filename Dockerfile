@@ -3,9 +3,9 @@
 #   docker run --cap-drop ALL --read-only -v skylark:/data -p 127.0.0.1:9000:9000 \
 #     skylark up --dir /data --front-door 127.0.0.1:9000 --front-door-listen 0.0.0.0:9000 --insecure
 # For production use, see docs/operate/deploy.md.
-FROM node:24-bookworm-slim AS node
+FROM node:26-bookworm-slim AS node
 
-FROM rust:1.95-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 # Only the playground's build needs Node.js. Debian 12's own version is too old.
 COPY --from=node /usr/local/bin/node /usr/local/bin/node
 COPY --from=node /usr/local/lib/node_modules/npm /usr/local/lib/node_modules/npm

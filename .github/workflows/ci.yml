@@ -28,7 +28,7 @@ jobs:
     timeout-minutes: 165
     # .ci/run installs Debian packages, and its tests need root, loop devices and network namespaces.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --shm-size 2g --volume /dev:/dev
     steps:
       - uses: actions/checkout@v6
@@ -36,7 +36,10 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v6
         with:
-          node-version: 20
+          node-version: 26
+      - uses: actions/setup-java@v5
+        with: { distribution: temurin, java-version: 25 }
+      - run: apt-get update -q && apt-get install -q -y maven
       # Without prebuilt tools, xtask would compile them.
       - uses: taiki-e/install-action@v2
         with:
@@ -46,7 +49,7 @@ jobs:
           path: |
             ~/.cache/skylark
             /usr/local/cargo/registry
-          key: linux-1.95-${{ github.event_name == 'schedule' || github.ref_type == 'tag' }}-${{ hashFiles('**/Cargo.toml', '**/Cargo.lock') }}
+          key: linux-1.100-${{ github.event_name == 'schedule' || github.ref_type == 'tag' }}-${{ hashFiles('**/Cargo.toml', '**/Cargo.lock') }}
       # The checkout belongs to the runner's user, and git refuses to read it as root otherwise.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run ${{ (github.event_name == 'schedule' || github.ref_type == 'tag') && '--release' || '' }}
@@ -62,7 +65,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init
     steps:
       # The test builds the previous release from the history.
@@ -72,12 +75,14 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v6
         with:
-          node-version: 20
+          node-version: 26
       - uses: taiki-e/install-action@v2
         with:
           tool: cargo-nextest@0.9.132
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: apt-get update -q && apt-get install -q -y default-jdk-headless maven
+      - uses: actions/setup-java@v5
+        with: { distribution: temurin, java-version: 25 }
+      - run: apt-get update -q && apt-get install -q -y maven
       - run: rustup target add wasm32-unknown-unknown
       - run: cargo xtask soak random_operations --minutes 60
       - if: failure()
@@ -90,14 +95,14 @@ jobs:
     runs-on: macos-15
     timeout-minutes: 60
     env:
-      RUSTUP_TOOLCHAIN: "1.95"
+      RUSTUP_TOOLCHAIN: "1.100"
     steps:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - uses: actions/setup-node@v6
         with:
-          node-version: 22
+          node-version: 26
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       # Brokers delete or refuse messages on a nearly full disk, and the runner's tools fill most of its disk.
       - name: Put the stores on an empty volume
@@ -117,14 +122,14 @@ jobs:
     if: github.ref_type == 'tag'
     runs-on: ubuntu-24.04
     timeout-minutes: 90
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - uses: actions/setup-node@v6
         with:
-          node-version: 20
+          node-version: 26
       - name: Check that the tag matches the version
         run: |
           version=$(cargo pkgid --package skylark | sed 's/.*[#@]//')

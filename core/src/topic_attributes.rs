@@ -146,8 +146,8 @@ pub fn set_recovery(attributes: &mut Vec<(String, String)>, recovery: Option<Rec
 
 /// Sets or removes the two attributes of a retention.
 pub fn set_retention(attributes: &mut Vec<(String, String)>, Retention { ms, bytes }: Retention) {
-    set_attribute(attributes, RESERVE_TIME, &ms.map(|ms| (ms / HOUR_MS).to_string()).unwrap_or_default());
-    set_attribute(attributes, RESERVE_BYTES, &bytes.map(|bytes| bytes.to_string()).unwrap_or_default());
+    set_attribute(attributes, RESERVE_TIME, &ms.map_or_default(|ms| (ms / HOUR_MS).to_string()));
+    set_attribute(attributes, RESERVE_BYTES, &bytes.map_or_default(|bytes| bytes.to_string()));
 }
 
 /// Returns the text of the two attributes that set a retention.

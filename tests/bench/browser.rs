@@ -50,8 +50,7 @@ pub fn measure(seconds: f64) -> Option<Measurements> {
 /// Returns the JSON lines that a script prints.
 fn run(script: &str, argument: f64) -> Vec<Value> {
     let output = Command::new("node")
-        // Node 20 provides WebSocket only with this flag.
-        .args(["--experimental-websocket", script, &argument.to_string()])
+        .args([script, &argument.to_string()])
         .current_dir("browser")
         // `cargo xtask bench` sets this relative path for the build. A server would resolve it in the wrong directory.
         .env_remove("SKYLARK_WWW")

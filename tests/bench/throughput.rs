@@ -45,7 +45,7 @@ pub(crate) fn rows(names: &[String], only: &str) -> Vec<Row> {
         for (json, body) in [(false, BODY), (true, BODY), (false, 128), (true, 128)] {
             for (window, goal) in goals_by_window {
                 let header = if json { "JSON" } else { "binary" };
-                let goal = Some(goal).filter(|_| body == BODY && !json || window == 64);
+                let goal = (body == BODY && !json || window == 64).then_some(goal);
                 let sends = SendSpec { body, json, batch: 1 };
                 add(
                     format!("{body} B, {header} header, {window} in flight"),
@@ -188,7 +188,7 @@ fn report(rows: &[Row], samples: &BTreeMap<(usize, &str), Vec<Sample>>) {
         };
         vec![
             ratio("null", Sample::rate),
-            rows[at].goals.map(|(goal, stretch)| format!("{goal:.2}, {stretch:.2}")).unwrap_or_default(),
+            rows[at].goals.map_or_default(|(goal, stretch)| format!("{goal:.2}, {stretch:.2}")),
             spread(rounds(at, "Skylark").map(|samples| samples.cpu_per_message() * 1e6), 2),
             ratio("baseline", Sample::rate),
             ratio("baseline", Sample::cpu_per_message),

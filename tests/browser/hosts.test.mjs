@@ -1,4 +1,4 @@
-// `skylark-mq/server` and `skylark-mq/cloudflare` in Node 22, Deno, Bun and workerd.
+// `skylark-mq/server` and `skylark-mq/cloudflare` in Node, Deno, Bun and workerd.
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
@@ -26,14 +26,14 @@ const test = (name, body) => it(name, { timeout: 240_000 }, body);
 
 describe("hosts", { concurrency: 3 }, () => {
   // The longest test starts first, so that the others run while it waits.
-  test("the tests in hosts/full-disk.mjs pass in Node 22", async () => {
+  test("the tests in hosts/full-disk.mjs pass in Node", async () => {
     const cwd = newHome("full-disk.mjs", "clients.mjs");
     const env = { PATH: process.env.PATH, NODE_NO_WARNINGS: "1" };
     const user = process.getuid?.() === 0 ? [] : ["--map-root-user"];
-    const args = [...user, "--mount", installRuntime("node"), "full-disk.mjs"];
+    const args = [...user, "--mount", process.execPath, "full-disk.mjs"];
     const running = run("unshare", args, { cwd, env, timeout: 200_000 });
     const { stdout } = await running.catch((error) => assert.fail(`${error.stdout}${error.stderr}`));
-    assert.match(stdout, /^# pass [1-9]/m);
+    assert.match(stdout, /^ℹ pass [1-9]/m);
   });
 
   test("a Durable Object stays within 128 MB with a backlog and with large messages", async (t) => {
@@ -261,11 +261,10 @@ describe("hosts", { concurrency: 3 }, () => {
     const host = await startHost(t, "node", home, env);
     await run(process.execPath, ["send.mjs", host.url, tokenFor("alice")], { cwd: home });
     await waitFor("the order", () => host.lines.includes("2 espressos"));
-    const second = run(installRuntime("node"), ["broker.mjs"], { cwd: home, env });
+    const second = run(process.execPath, ["broker.mjs"], { cwd: home, env });
     await assert.rejects(second, /data\/broker.db: it is already open in this or another process/);
-    // Node 22 without the module behaves like Node 20.
-    const old = run(installRuntime("node"), ["--no-experimental-sqlite", "broker.mjs"], { cwd: home, env });
-    await assert.rejects(old, /UsageError: .*has no node:sqlite; use Node 22.13 or later/);
+    const old = run(process.execPath, ["--no-experimental-sqlite", "broker.mjs"], { cwd: home, env });
+    await assert.rejects(old, /UsageError: .*has no node:sqlite; use Node 26 or later/);
   });
 
   test("the manual's Durable Object counts an order", async (t) => {
@@ -282,12 +281,12 @@ describe("hosts", { concurrency: 3 }, () => {
     await assert.rejects(run(process.execPath, ["set-price.mjs"], { cwd }), /usage: .* products: espresso/);
   });
 
-  test("the tests in hosts/in-process.mjs pass in Node 22", async () => {
+  test("the tests in hosts/in-process.mjs pass in Node", async () => {
     const cwd = newHome("in-process.mjs", "clients.mjs");
     const env = { ROOT: root, SKYLARK_BIN: binary(), NODE_NO_WARNINGS: "1" };
-    const running = run(installRuntime("node"), ["in-process.mjs"], { cwd, env, timeout: 200_000 });
+    const running = run(process.execPath, ["in-process.mjs"], { cwd, env, timeout: 200_000 });
     const { stdout } = await running.catch((error) => assert.fail(`${error.stdout}${error.stderr}`));
-    assert.match(stdout, /^# pass [1-9]/m);
+    assert.match(stdout, /^ℹ pass [1-9]/m);
   });
 
   test("a JavaScript broker applies the rules for claims and rooms", async (t) => {

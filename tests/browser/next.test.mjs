@@ -7,7 +7,7 @@ import { cpSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { transformSync } from "rolldown/utils";
-import { installPackage, installRuntime, installTool } from "./install.mjs";
+import { installPackage, installTool } from "./install.mjs";
 import { backendEnv, runNode } from "./packaging/support.mjs";
 import { TAB_EXAMPLE } from "./readme-support.mjs";
 import { folder, launch, reserveAddress, waitFor } from "./support.mjs";
@@ -25,7 +25,7 @@ for (const bundler of ["webpack", "turbopack"]) {
     t.after(() => server.stop());
     const [HOSTNAME, PORT] = address.split(":");
     const env = { ...NO_TELEMETRY, ...backendEnv(server, bundler), HOSTNAME, PORT };
-    const app = spawn(installRuntime("node"), ["server.js"], {
+    const app = spawn(process.execPath, ["server.js"], {
       cwd: deployed.path,
       env,
       stdio: ["ignore", "ignore", "inherit"],

@@ -1,4 +1,4 @@
-// The packed npm package as others use it: installed into an empty folder, in Node 20 and in Node 22.
+// The packed npm package as others use it: installed into an empty folder.
 
 import assert from "node:assert/strict";
 import { spawn, spawnSync } from "node:child_process";
@@ -6,13 +6,10 @@ import { cpSync, existsSync, readFileSync, readdirSync, writeFileSync } from "no
 import { createRequire } from "node:module";
 import { dirname, join } from "node:path";
 import { after, before, test } from "node:test";
-import { installPackage, installRuntime, installTool } from "./install.mjs";
+import { installPackage, installTool } from "./install.mjs";
 import { java, launch, root, startServer } from "./support.mjs";
 
 const VITE = "node_modules/vite/bin/vite.js";
-const major = Number(process.versions.node.split(".")[0]);
-// A newer Node without its own WebSocket is, for the package, Node 20.
-const WITHOUT_WEBSOCKET = major < 22 ? [] : ["--no-experimental-websocket"];
 
 let home;
 let server;
@@ -30,8 +27,8 @@ after(async () => {
 });
 
 /** Runs a step of smoke.mjs in the folder and returns what it printed. It must end by itself: nothing may keep it alive. */
-async function smoke(program, flags, ...args) {
-  const child = spawn(program, [...flags, "smoke.mjs", ...args], { cwd: home.path, stdio: ["ignore", "pipe", "pipe"] });
+async function smoke(...args) {
+  const child = spawn(process.execPath, ["smoke.mjs", ...args], { cwd: home.path, stdio: ["ignore", "pipe", "pipe"] });
   let out = "";
   let words = "";
   child.stdout.on("data", (data) => (out += data));
@@ -59,25 +56,21 @@ function assertSmoke(seen) {
 }
 
 for (const entry of ["skylark-mq", "skylark-mq/inline"]) {
-  test(`Node 20, ${entry}`, async () => {
-    assertSmoke(await smoke(process.execPath, WITHOUT_WEBSOCKET, "talk", entry, server.namesrv));
-  });
-
-  test(`Node 22, ${entry}`, async () => {
-    assertSmoke(await smoke(installRuntime("node"), [], "talk", entry, server.namesrv));
+  test(`Node, ${entry}`, async () => {
+    assertSmoke(await smoke("talk", entry, server.namesrv));
   });
 
   test(`importing ${entry} has no effect`, async () => {
-    assert.deepEqual(await smoke(process.execPath, WITHOUT_WEBSOCKET, "import", entry), { globals: [], handles: [] });
+    assert.deepEqual(await smoke("import", entry), { globals: [], handles: [] });
   });
 }
 
 test("a WebSocket that the program supplies", async () => {
-  assertSmoke(await smoke(process.execPath, WITHOUT_WEBSOCKET, "talk", "skylark-mq", server.namesrv, "ws"));
+  assertSmoke(await smoke("talk", "skylark-mq", server.namesrv, "ws"));
 });
 
 test("a bad address and one where nobody answers: typed errors with the address in them", async () => {
-  const errors = await smoke(process.execPath, WITHOUT_WEBSOCKET, "bad-address", "skylark-mq", server.namesrv);
+  const errors = await smoke("bad-address", "skylark-mq", server.namesrv);
   assert.equal(errors.nonsense.name, "UsageError");
   assert.match(errors.nonsense.message, /nonsense/);
   assert.equal(errors.nobody.name, "ConnectionError");
@@ -85,7 +78,7 @@ test("a bad address and one where nobody answers: typed errors with the address 
 });
 
 test("a Java consumer reads what the npm package sent", async () => {
-  const sent = await smoke(process.execPath, WITHOUT_WEBSOCKET, "send", "skylark-mq", server.namesrv, "npm-to-java");
+  const sent = await smoke("send", "skylark-mq", server.namesrv, "npm-to-java");
   assert.equal(sent.count, 100);
   const args = ["--namesrv", server.namesrv, "--topic", "npm-to-java", "--group", "g", "--expect", "100", "--print", "true"];
   const consumer = java("v5", "consume", ...args);

@@ -7,12 +7,12 @@ import { delimiter, join, resolve } from "node:path";
 import { after, test } from "node:test";
 import { promisify } from "node:util";
 import { editorOf } from "./editor-support.mjs";
-import { installPackage, installRuntime } from "./install.mjs";
+import { installPackage } from "./install.mjs";
 import { CLIENT_EXAMPLE, SHELL_EXAMPLE, TAB_EXAMPLE, WORKER_EXAMPLE } from "./readme-support.mjs";
 import { serveSite } from "./site-support.mjs";
 import { binary, folder, launch, openPage, serve, servePackage, waitFor } from "./support.mjs";
 
-const [project, node] = [installPackage(), installRuntime("node")];
+const [project, node] = [installPackage(), process.execPath];
 const browser = await launch();
 after(() => browser.close().finally(project.remove));
 

@@ -13,7 +13,7 @@ import { after, test } from "node:test";
 import { WebSocket } from "ws";
 import { connect } from "../../target/npm/skylark-mq/index.js";
 import { goTo, listSummary, messageRow, openTopic, row, sendInPage } from "./console-support.mjs";
-import { installPackage, installRuntime } from "./install.mjs";
+import { installPackage } from "./install.mjs";
 import { java, javaSend, launch, live, openPage, servePackage, waitFor } from "./support.mjs";
 
 const UPGRADE = {
@@ -24,10 +24,7 @@ const UPGRADE = {
 };
 const CLIENT = { timeout: 20_000 };
 const BIN = "node_modules/.bin/skylark-mq";
-const NODE_22 = [installRuntime("node"), BIN];
-const WITHOUT_SQLITE = process.versions.sqlite
-  ? [NODE_22[0], "--no-experimental-sqlite", BIN]
-  : [process.execPath, BIN];
+const NODE = [process.execPath, BIN];
 
 /** @type {Set<number>} */
 const processGroups = new Set();
@@ -93,7 +90,7 @@ const tokenIn = (dir) => readFileSync(join(project.path, dir, "skylark/token"), 
  * @param {RegExp} message
  */
 async function assertFails(flags, code, message) {
-  const { exited, output } = run([...NODE_22, "up", "--port", "0", ...flags]);
+  const { exited, output } = run([...NODE, "up", "--port", "0", ...flags]);
   assert.equal(await exited, code, output.stderr);
   assert.match(output.stderr, message);
   assert.doesNotMatch(output.stderr, /^\s+at /m);
@@ -195,7 +192,7 @@ test("invalid paths and bytes affect only their own connection", async () => {
 
 test("with SQLite, messages survive a kill, offsets survive Ctrl-C, and the directory is locked", async () => {
   const bodies = [randomBytes(1 << 20).toString("hex"), "second"];
-  const first = await up(NODE_22, "--dir", "my data", "--json");
+  const first = await up(NODE, "--dir", "my data", "--json");
   assert.equal(JSON.parse(first.output.stdout).dir, join(project.path, "my data"));
   await assertFails(["--dir", "my data"], 1, /my data: it is in use.*--dir/);
   const sender = await connect(`${first.url}?gateway`, CLIENT);
@@ -203,7 +200,7 @@ test("with SQLite, messages survive a kill, offsets survive Ctrl-C, and the dire
   await sender.close();
   await first.stop("SIGKILL");
   for (const body of bodies) {
-    const server = await up(NODE_22, "--dir", "my data");
+    const server = await up(NODE, "--dir", "my data");
     const client = await connect(server.url, CLIENT);
     assert.ok((await readOne(client.consumer("kept", { group: "readers", from: "first" }))) === body);
     await client.close();
@@ -211,21 +208,19 @@ test("with SQLite, messages survive a kill, offsets survive Ctrl-C, and the dire
   }
 });
 
-test("without SQLite, it says what it lacks, and stops although a client is connected", async (t) => {
-  const server = await up(WITHOUT_SQLITE, "--dir", "unused");
+test("with --memory, it says what it lacks, and stops although a client is connected", async (t) => {
+  const server = await up(NODE, "--memory");
   const client = await connect(server.url, CLIENT);
   t.after(() => client.close());
   assert.equal(await server.stop("SIGTERM"), 0);
-  assert.match(server.output.stderr, /has no SQLite.*in memory.*22\.13/);
   assert.match(server.output.stdout, /in memory.*no gRPC/s);
-  assert.ok(!existsSync(join(project.path, "unused")));
 });
 
 test("with --tokens, WebSocket clients get only their rooms, and TCP and the console keep full access", async (t) => {
   const secret = randomUUID();
   const policies = [{ resource: `Topic:rooms/\${grant}`, actions: ["Pub", "Sub"] }];
   writeFileSync(join(project.path, "tokens.json"), JSON.stringify({ secret, policies }));
-  const server = await up(NODE_22, "--memory", "--tokens", "tokens.json");
+  const server = await up(NODE, "--memory", "--tokens", "tokens.json");
   const claims = { sub: "alice", exp: Math.floor(Date.now() / 1000) + 600, skylark: { write: ["rooms/general"] } };
   const signed = [{ alg: "HS256" }, claims]
     .map((part) => Buffer.from(JSON.stringify(part)).toString("base64url"))
@@ -256,7 +251,7 @@ test("with --config, it applies the native server's settings, and names those wi
     "maxMessageSize=1M",
   ];
   writeFileSync(join(project.path, "up.conf"), lines.join("\r\n"), "utf16le");
-  const server = await up(["env", "SKYLARK_MAX_MESSAGE_SIZE=128K", ...NODE_22], "--dir", "shop", "--config", "up.conf");
+  const server = await up(["env", "SKYLARK_MAX_MESSAGE_SIZE=128K", ...NODE], "--dir", "shop", "--config", "up.conf");
   for (const url of [server.url, `tcp://${server.namesrv}`]) {
     await assert.rejects(connect(url, CLIENT), { codeName: "NO_PERMISSION" });
     const client = await connect(url, { ...CLIENT, accessKey: "admin", secretKey: "secret" });
@@ -287,7 +282,7 @@ test("with authentication, only the stored token gives full access, whatever the
   const settings = 'authenticationEnabled=true\ninitAuthenticationUser={"username":"admin","password":"secret"}';
   writeFileSync(join(project.path, "users.conf"), settings);
   const flags = ["--dir", "users", "--config", "users.conf"];
-  const server = await up(NODE_22, ...flags, "--json");
+  const server = await up(NODE, ...flags, "--json");
   const { origin } = new URL(JSON.parse(server.output.stdout).playground);
   const stored = tokenIn("users");
   const withToken = `${origin}/#token=${stored}`;
@@ -338,7 +333,7 @@ test("with authentication, only the stored token gives full access, whatever the
   await messageRow(other.page, "with the token").waitFor();
   assert.equal(await server.stop(), 0);
 
-  const restarted = await up(NODE_22, ...flags);
+  const restarted = await up(NODE, ...flags);
   assert.equal(tokenIn("users"), stored);
   assert.equal(await restarted.stop(), 0);
 });
@@ -352,14 +347,14 @@ test("errors name the cause and the remedy", async () => {
   await assertFails(["--origin", "*"], 2, /invalid --origin/);
   await assertFails(["--tokens", "none.json"], 2, /cannot read --tokens none.json/);
   await assertFails(["--host"], 2, /--host.*--help/s);
-  const help = run([...NODE_22, "up", "--help"]);
+  const help = run([...NODE, "up", "--help"]);
   assert.equal(await help.exited, 0);
   assert.match(help.output.stdout, /Usage: skylark-mq up/);
 });
 
 test("dlq lists and resends the dead letters of a worker", async (t) => {
   const dlq = async (line, code = 0) => {
-    const { exited, output } = run([...NODE_22, "dlq", ...line.split(" "), "-n", shared.namesrv]);
+    const { exited, output } = run([...NODE, "dlq", ...line.split(" "), "-n", shared.namesrv]);
     assert.equal(await exited, code, output.stderr);
     return output.stdout + output.stderr;
   };
@@ -394,7 +389,7 @@ test("on the embedded broker, a job that kills the process becomes a dead letter
   writeFileSync(join(project.path, "crashes.mjs"), app);
   for (let starts = 0; ; starts++) {
     assert.ok(starts <= 3, "the job crashes more starts than its retries allow");
-    const { exited, output } = run([NODE_22[0], "crashes.mjs", ...(starts === 0 ? ["send"] : [])]);
+    const { exited, output } = run([NODE[0], "crashes.mjs", ...(starts === 0 ? ["send"] : [])]);
     if ((await exited) !== null) return assert.deepEqual([output.stdout, starts > 0], ["crash", true], output.stderr);
   }
 });

@@ -7,12 +7,12 @@ import { randomBytes } from "node:crypto";
 import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, test } from "node:test";
-import { installPackage, installRuntime } from "./install.mjs";
+import { installPackage } from "./install.mjs";
 import { bundle } from "./react/bundle.mjs";
 import { connectHere, folder, launch, reserveAddress, root, serve, servePackage, startServerIn } from "./support.mjs";
 import { sendUnreadable } from "./unreadable.mjs";
 
-const [project, node] = [installPackage(), installRuntime("node")];
+const [project, node] = [installPackage(), process.execPath];
 const installed = join(project.path, "node_modules/skylark-mq");
 const browser = await launch();
 after(() => browser.close().then(project.remove));

@@ -17,7 +17,7 @@
   <version>0.1.0</version>
 
   <properties>
-    <maven.compiler.release>11</maven.compiler.release>
+    <maven.compiler.release>25</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <skylark.part>client</skylark.part>
     <skylark.group>org.apache.rocketmq</skylark.group>
@@ -177,7 +177,6 @@
     <profile>
       <id>kafka</id>
       <properties>
-        <maven.compiler.release>17</maven.compiler.release>
         <skylark.group>org.apache.kafka</skylark.group>
         <skylark.artifact>kafka_2.13</skylark.artifact>
         <skylark.version>4.4.0</skylark.version>
@@ -208,17 +207,17 @@
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-resources-plugin</artifactId>
-        <version>3.3.1</version>
+        <version>3.5.0</version>
       </plugin>
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-compiler-plugin</artifactId>
-        <version>3.13.0</version>
+        <version>3.16.0</version>
       </plugin>
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-dependency-plugin</artifactId>
-        <version>3.8.1</version>
+        <version>3.11.0</version>
         <executions>
           <execution>
             <phase>compile</phase>

@@ -46,7 +46,7 @@ impl Proxy {
             broker.read_exact(&mut frame)?;
             let count = |acks| (acks < self.limit.load(SeqCst)).then_some(acks + 1);
             let is_ack = String::from_utf8_lossy(&frame).contains("queueOffset");
-            if is_ack && !self.acks.fetch_update(SeqCst, SeqCst, count).is_ok_and(|acks| acks % 2 == 1) {
+            if is_ack && !self.acks.try_update(SeqCst, SeqCst, count).is_ok_and(|acks| acks % 2 == 1) {
                 return Ok(());
             }
             client.write_all(&[&len[..], &frame].concat())?;

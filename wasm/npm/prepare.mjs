@@ -8,7 +8,7 @@ if (process.env.npm_package_resolved !== undefined) {
   const cargo = spawnSync("cargo", ["--version"], { encoding: "utf8" });
   if (cargo.status !== 0) {
     console.error(
-      "cannot build skylark-mq from git: `cargo` was not found; install Rust 1.95 or later (https://rustup.rs), " +
+      "cannot build skylark-mq from git: `cargo` was not found; install Rust 1.100 or later (https://rustup.rs), " +
         "or install a tarball built with `cargo xtask pack` on another host",
     );
     process.exit(1);

@@ -7,7 +7,8 @@
 
 use crate::node::Node;
 use crate::project::{Project, copy_dir, copy_file, hash_files, hash_text, make_dir, remove_dir, stdout_of};
-use crate::toolchain::{TARGET, WasmToolchain};
+use crate::tools::{self, Tool};
+use crate::wasm_target::{self, TARGET};
 use crate::{manual, play, wasm};
 use anyhow::{Context, Result, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -102,13 +103,13 @@ pub(crate) fn build(project: &Project, quality: Quality, modules: &[String]) -> 
         bail!("wasm-pack.toml has no module `{unknown}`");
     }
     config.variants.retain(|name, _| modules.is_empty() || modules.contains(name));
-    let toolchain = WasmToolchain::find_or_set_up(project)?;
+    tools::ensure(project, &[Tool::Wasm])?;
     let node = Node::set_up(project)?;
     let bound = project.target.join("wasm-build/bound").join(quality.profile());
     make_dir(&bound)?;
     match quality {
-        Quality::Development => build_development(project, &toolchain, &config, &bound)?,
-        Quality::Release => build_release(project, &toolchain, &node, &config, &bound)?,
+        Quality::Development => build_development(project, &config, &bound)?,
+        Quality::Release => build_release(project, &node, &config, &bound)?,
     }
     let package = package_dir(project);
     // An earlier build may have left files that no longer belong to the package.
@@ -126,10 +127,10 @@ pub(crate) fn build(project: &Project, quality: Quality, modules: &[String]) -> 
     if modules.is_empty() { add_commonjs(project, &package) } else { Ok(()) }
 }
 
-fn build_development(project: &Project, toolchain: &WasmToolchain, config: &Config, dir: &Path) -> Result<()> {
+fn build_development(project: &Project, config: &Config, dir: &Path) -> Result<()> {
     let bindgen = wasm::bindgen(project)?;
     let options = ["--all-features"];
-    let module = compile(project, toolchain, Quality::Development, &config.package, "all variants", &options)?;
+    let module = compile(project, Quality::Development, &config.package, "all variants", &options)?;
     let inputs = hash_files(&[&module, &project.root.join("wasm-pack.toml"), &project.root.join(EMBED_SCRIPT)])?;
     project.step_if_changed("bind all variants", &dir.join("client.wasm"), inputs, || {
         let all = dir.with_extension("all");
@@ -150,7 +151,7 @@ fn build_development(project: &Project, toolchain: &WasmToolchain, config: &Conf
 }
 
 /// Compiles one module at a time, because cargo locks its directory, and optimizes each while the next one compiles.
-fn build_release(project: &Project, toolchain: &WasmToolchain, node: &Node, config: &Config, dir: &Path) -> Result<()> {
+fn build_release(project: &Project, node: &Node, config: &Config, dir: &Path) -> Result<()> {
     let cargo_turn = Mutex::new(());
     let build = |name: &str, variant: &Variant, bindgen: &Path| {
         let module = dir.join(format!("{name}.wasm"));
@@ -158,13 +159,13 @@ fn build_release(project: &Project, toolchain: &WasmToolchain, node: &Node, conf
         let llvm_args = format!("-Cllvm-args={}", variant.llvm_args.as_ref().unwrap_or(&config.llvm_args));
         let mut options = vec!["--no-default-features", "--features", &features];
         // Cargo writes every variant to the same file, so it cannot tell which variants are up to date.
-        let mut inputs = hash_sources(project, toolchain, &config.package, &options)?;
+        let mut inputs = hash_sources(project, &config.package, &options)?;
         options.extend(["--", &llvm_args]);
         inputs ^=
             hash_text(&format!("{:?}", (&options, variant.inline, variant.embed, &config.target, &config.wasm_opt)));
         project.step_if_changed(&format!("build {name}.wasm"), &module, inputs, || {
             let turn = cargo_turn.lock().unwrap_or_else(PoisonError::into_inner);
-            let compiled = compile(project, toolchain, Quality::Release, &config.package, name, &options)?;
+            let compiled = compile(project, Quality::Release, &config.package, name, &options)?;
             let own_copy = compiled.with_file_name(format!("{name}.compiled.wasm"));
             copy_file(&compiled, &own_copy)?;
             drop(turn);
@@ -187,15 +188,15 @@ fn build_release(project: &Project, toolchain: &WasmToolchain, node: &Node, conf
 }
 
 /// Hashes the compiler, the scripts, and the sources of the crates that `package` has with the feature flags `options`.
-fn hash_sources(project: &Project, toolchain: &WasmToolchain, package: &str, options: &[&str]) -> Result<u64> {
-    let mut tree = toolchain.cargo(project, "tree");
+fn hash_sources(project: &Project, package: &str, options: &[&str]) -> Result<u64> {
+    let mut tree = wasm_target::cargo(project, "tree");
     let tree = Project::output(tree.args(["--package", package, "--edges=normal", "--prefix=none"]).args(options))?;
     let mut paths: Vec<_> =
         ["Cargo.toml", "Cargo.lock", "xtask/src/minify.mjs", EMBED_SCRIPT].map(|it| project.root.join(it)).into();
     // The line of a local crate ends with its directory in parentheses.
     let dirs = tree.lines().filter_map(|line| line.split_once(" (")?.1.strip_suffix(')')).map(Path::new);
     paths.extend(dirs.filter(|dir| dir.is_absolute()).flat_map(|dir| [dir.join("src"), dir.join("Cargo.toml")]));
-    let compiler = stdout_of(&toolchain.rustc, &["-vV"]).unwrap_or_default();
+    let compiler = stdout_of("rustc", &["-vV"]).unwrap_or_default();
     Ok(hash_files(&paths.iter().map(PathBuf::as_path).collect::<Vec<_>>())? ^ hash_text(&compiler))
 }
 
@@ -256,14 +257,13 @@ pub(crate) fn read_config(project: &Project) -> Result<Config> {
 /// Compiles `package` as a wasm module, passing `options` to `cargo rustc`, and returns the module's path.
 pub(crate) fn compile(
     project: &Project,
-    toolchain: &WasmToolchain,
     quality: Quality,
     package: &str,
     purpose: &str,
     options: &[&str],
 ) -> Result<PathBuf> {
     project.step(&format!("compile {package} for {purpose}"), || {
-        let mut cargo = toolchain.cargo(project, "rustc");
+        let mut cargo = wasm_target::cargo(project, "rustc");
         // LTO and LLVM's options need a build without an rlib.
         cargo.args(["--quiet", "--profile", quality.profile(), "--package", package, "--lib", "--crate-type=cdylib"]);
         project.run(cargo.args(options))

@@ -27,11 +27,10 @@ const SAVED_MARKER: &str = "cache-saved";
 /// The subdirectories of a profile directory that cargo uses. The other entries are hard links to files in these.
 const PROFILE_DIRS: [&str; 3] = [".fingerprint", "build", "deps"];
 /// Entries that are not cached: logs, screenshots, test files, and symlink trees that are cheap to recreate.
-const EXCLUDED: [&str; 13] = [
+const EXCLUDED: [&str; 12] = [
     "doc",
     "incremental",
     "no-std-sysroot",
-    "node-22",
     "screenshots",
     "tmp",
     "vite-5",

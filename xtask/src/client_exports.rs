@@ -29,7 +29,7 @@ pub(crate) fn check(files: &[(String, String)]) -> Vec<(&str, Violation)> {
     };
     let core: Vec<_> = CORE.iter().flat_map(|(_, dir)| under(dir)).collect();
     let client = under("client/src/");
-    let exports = files.iter().find(|(path, _)| path == LIB).map(|(_, text)| reexports(text)).unwrap_or_default();
+    let exports = files.iter().find(|(path, _)| path == LIB).map_or_default(|(_, text)| reexports(text));
     let is_exported = |declaration: &&Declaration<'_>| {
         exports.iter().any(|(dir, name)| *name == declaration.owner && declaration.path.starts_with(dir))
     };

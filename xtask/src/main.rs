@@ -29,11 +29,10 @@ mod soak;
 mod terminology;
 mod test;
 mod tidy;
-mod toolchain;
 mod tools;
 mod tuples;
 mod wasm;
-mod wasm_std;
+mod wasm_target;
 
 use clap::{Parser, Subcommand};
 use project::Project;

@@ -49,8 +49,7 @@ impl Node {
         command
     }
 
-    /// Optimizes a wasm module with `wasm-opt`. Retries once on failure, because Node 20 occasionally crashes (SIGSEGV)
-    /// while running it.
+    /// Optimizes a wasm module with `wasm-opt`.
     pub(crate) fn optimize(
         &self,
         project: &Project,
@@ -58,12 +57,7 @@ impl Node {
         from: &Path,
         to: &Path,
     ) -> Result<()> {
-        let attempt =
-            || project.run(self.tool(project, "binaryen", "wasm-opt").args(options).arg(from).arg("-o").arg(to));
-        attempt().or_else(|error| {
-            project.print(&format!("  {error}; retrying"));
-            attempt()
-        })
+        project.run(self.tool(project, "binaryen", "wasm-opt").args(options).arg(from).arg("-o").arg(to))
     }
 }
 

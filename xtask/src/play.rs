@@ -39,7 +39,7 @@ pub(crate) struct PageArgs {
 
 pub(crate) fn run(project: &Project, args: &PlayArgs) -> Result<()> {
     if stdout_of("rustc", &["--version"]).is_none() {
-        bail!("`rustc` not found; install Rust 1.95 or later from rustup.rs");
+        bail!("`rustc` not found; install Rust 1.100 or later from rustup.rs");
     }
     cache::restore(project)?;
     let mut page = spawn_page_build(project)?;

@@ -18,7 +18,7 @@ pub(crate) fn check(files: &[(String, String)]) -> Option<(&'static str, Violati
     let blocks_of = |name| blocks(files.iter().find(|(path, _)| path == name).map_or("", |(_, text)| text));
     let original = blocks_of(ORIGINAL);
     let translation = blocks_of(TRANSLATION);
-    let facts = |blocks: &[Block], index: usize| blocks.get(index).map(|block| block.facts.clone()).unwrap_or_default();
+    let facts = |blocks: &[Block], index: usize| blocks.get(index).map_or_default(|block| block.facts.clone());
     let line = |blocks: &[Block], index: usize| blocks.get(index).map_or(0, |block| block.line);
     let index = (0..original.len().max(translation.len())).find(|&i| facts(&original, i) != facts(&translation, i))?;
     let message = format!(

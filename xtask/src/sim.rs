@@ -7,7 +7,7 @@
 use crate::build_web::{self, Quality};
 use crate::node::Node;
 use crate::project::{Project, copy_file, hash_files, make_dir};
-use crate::toolchain::WasmToolchain;
+use crate::tools::{self, Tool};
 use anyhow::{Result, bail};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -102,13 +102,13 @@ pub(crate) fn run_seeds(project: &Project, few: bool) -> Result<()> {
 
 /// Builds the simulator as a wasm module, for the playground and for the comparison with the native build.
 pub(crate) fn build_wasm(project: &Project, quality: Quality) -> Result<()> {
-    let toolchain = WasmToolchain::find_or_set_up(project)?;
+    tools::ensure(project, &[Tool::Wasm])?;
     // With the features of the package's development module, the two builds share the core crates.
     let development = ["--features=skylark-core/small,skylark-broker/grpc", "--", "-Cstrip=symbols"];
     let config = build_web::read_config(project)?;
     let llvm_args = format!("-Cllvm-args={}", config.llvm_args);
     let options: &[&str] = if quality == Quality::Release { &["--", &llvm_args] } else { &development };
-    let compiled = build_web::compile(project, &toolchain, quality, "skylark-sim", "the Lab", options)?;
+    let compiled = build_web::compile(project, quality, "skylark-sim", "the Lab", options)?;
     let module = wasm_module(project, quality);
     make_dir(&project.web_target().join("lab"))?;
     if quality == Quality::Development {

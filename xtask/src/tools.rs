@@ -5,7 +5,7 @@
 //! `PATH` of every command that xtask starts.
 
 use crate::project::{Project, cache_dir, make_dir, stdout_of, symlink};
-use crate::toolchain::WasmToolchain;
+use crate::wasm_target;
 use anyhow::{Context, Result, bail};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -55,6 +55,7 @@ struct Package {
     probe: Probe,
     /// Arguments for rustup that add the program, which is tried first.
     rustup: Option<&'static str>,
+    /// Empty if Debian's version is too old.
     debian: &'static str,
 }
 
@@ -64,20 +65,14 @@ const fn package(tool: Tool, name: &'static str, script: &'static str, debian: &
 
 const PACKAGES: &[Package] = &[
     package(Tool::Git, "Git", "command -v git", "git"),
-    Package {
-        rustup: Some("component add rustfmt"),
-        ..package(Tool::Rustfmt, "rustfmt", "cargo fmt --version", "rustfmt-web")
-    },
-    Package {
-        rustup: Some("component add clippy"),
-        ..package(Tool::Clippy, "Clippy", "cargo clippy --version", "rust-web-clippy")
-    },
+    Package { rustup: Some("component add rustfmt"), ..package(Tool::Rustfmt, "rustfmt", "cargo fmt --version", "") },
+    Package { rustup: Some("component add clippy"), ..package(Tool::Clippy, "Clippy", "cargo clippy --version", "") },
     Package {
         tool: Tool::Wasm,
         name: "Rust's wasm32 target",
-        probe: Probe::Function(|_| WasmToolchain::is_available()),
+        probe: Probe::Function(|_| wasm_target::libraries().is_some()),
         rustup: Some("target add wasm32-unknown-unknown"),
-        debian: "rustc-web cargo-web rust-web-src rust-web-llvm lld-22",
+        debian: "",
     },
     Package {
         tool: Tool::Node,
@@ -98,8 +93,8 @@ const PACKAGES: &[Package] = &[
     package(Tool::OtherBrowsers, "Firefox", "command -v firefox-esr", "firefox-esr"),
     package(Tool::OtherBrowsers, "WebKit", "command -v WebKitWebDriver", "webkit2gtk-driver"),
     package(Tool::OtherBrowsers, "Xvfb", "command -v Xvfb", "xvfb"),
-    package(Tool::Java, "a JDK", "command -v javac", "default-jdk-headless"),
-    package(Tool::Java, "Maven", "command -v mvn", "maven"),
+    package(Tool::Java, "JDK 25 (https://adoptium.net)", "javac --release 25 --version", ""),
+    package(Tool::Java, "Maven 3.10 (https://maven.apache.org)", "command -v mvn", ""),
     package(Tool::Go, "Go", "command -v go", "golang-go"),
     package(Tool::Python, "Python with venv", "python3 -c 'import ensurepip'", "python3-venv"),
     package(Tool::Host, "ip", "command -v ip", "iproute2"),
@@ -154,10 +149,9 @@ const DOWNLOADS: &[Download] = &[
     Download {
         tool: Tool::Node,
         program: "node",
-        version: "20",
-        // Vite needs 20.19, or 22.12 and later.
+        version: "26",
         probe: Probe::Function(|project| {
-            runs(project, "node", &["-e", "process.exit(+!process.features.require_module)"])
+            runs(project, "node", &["-e", "process.exit(+(parseInt(process.versions.node) < 26))"])
         }),
         conda: Some("nodejs"),
         install: install_node,
@@ -165,9 +159,9 @@ const DOWNLOADS: &[Download] = &[
     Download {
         tool: Tool::Go,
         program: "go",
-        version: "1.24.11",
+        version: "1.27.5",
         // Go lists a release tag for every version that it supports.
-        probe: Probe::Shell("go list -f '{{context.ReleaseTags}}' runtime | grep -qF go1.24"),
+        probe: Probe::Shell("go list -f '{{context.ReleaseTags}}' runtime | grep -qF go1.27"),
         conda: None,
         install: install_go,
     },
@@ -176,8 +170,9 @@ const DOWNLOADS: &[Download] = &[
 /// Makes `tools` available, or fails with a list of everything that is missing.
 pub(crate) fn ensure(project: &Project, tools: &[Tool]) -> Result<()> {
     let missing = missing_after_rustup(project, tools);
-    if !missing.is_empty() && stdout_of("id", &["-u"]).as_deref() == Some("0") && runs(project, "apt-get", &["-v"]) {
-        install_packages(project, &debian_packages(&missing))?;
+    let packages = debian_packages(&missing);
+    if !packages.is_empty() && stdout_of("id", &["-u"]).as_deref() == Some("0") && runs(project, "apt-get", &["-v"]) {
+        install_packages(project, &packages)?;
     }
     ensure_without_system_packages(project, tools)
 }
@@ -232,7 +227,7 @@ fn find_program(variable: &str, names: &[&str]) -> Option<PathBuf> {
 }
 
 fn debian_packages(missing: &[&Package]) -> Vec<&'static str> {
-    missing.iter().flat_map(|package| package.debian.split(' ')).collect::<BTreeSet<_>>().into_iter().collect()
+    missing.iter().flat_map(|package| package.debian.split_whitespace()).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 fn describe_missing(missing: &[&Package]) -> String {
@@ -241,12 +236,14 @@ fn describe_missing(missing: &[&Package]) -> String {
         None => package.name.to_owned(),
     };
     let names: Vec<_> = missing.iter().map(describe).collect();
-    format!(
-        "these programs are missing: {}. On Debian, install them with:\n  \
-         sudo apt-get update && sudo apt-get install --no-install-recommends {}",
-        names.join(", "),
-        debian_packages(missing).join(" ")
-    )
+    let message = format!("these programs are missing: {}", names.join(", "));
+    match debian_packages(missing).join(" ") {
+        packages if packages.is_empty() => message,
+        packages => format!(
+            "{message}. Install Debian's packages with:\n  \
+             sudo apt-get update && sudo apt-get install --no-install-recommends {packages}"
+        ),
+    }
 }
 
 fn install_packages(project: &Project, packages: &[&str]) -> Result<()> {
@@ -315,7 +312,7 @@ fn install_go(project: &Project, download: &Download, dir: &Path) -> Result<Path
     let go = |args: &[&str]| Project::output(project.command("go").args(args).current_dir(dir).env("GOMODCACHE", dir));
     let platform = go(&["env", "GOOS", "GOARCH"])?.trim().replace('\n', "-");
     let module = format!("golang.org/toolchain@v0.0.1-go{}.{platform}", download.version);
-    go(&["mod", "download", "-modcacherw", &module]).context("install Go 1.24 or later from https://go.dev/dl")?;
+    go(&["mod", "download", "-modcacherw", &module]).context("install Go 1.27 or later from https://go.dev/dl")?;
     // A module has no executable files.
     let root = dir.join(module);
     project.run(project.command("chmod").args(["-R", "+x", "bin", "pkg/tool"]).current_dir(&root))?;
@@ -338,7 +335,7 @@ mod tests {
     fn one_command_installs_everything_that_is_missing() {
         let missing: Vec<_> = PACKAGES.iter().filter(|it| [Tool::Java, Tool::Go].contains(&it.tool)).collect();
         let message = describe_missing(&missing);
-        assert!(message.contains("missing: a JDK, Maven, Go."), "{message}");
-        assert!(message.ends_with("recommends default-jdk-headless golang-go maven"), "{message}");
+        assert!(message.contains("missing: JDK 25 (https://adoptium.net), Maven 3.10"), "{message}");
+        assert!(message.ends_with("recommends golang-go"), "{message}");
     }
 }

@@ -1,7 +1,8 @@
-//! `cargo xtask wasm ...`: runs cargo with the compiler, target and target directory for wasm.
+//! `cargo xtask wasm ...`: runs cargo with the target and target directory for wasm.
 
 use crate::project::Project;
-use crate::toolchain::WasmToolchain;
+use crate::tools::{self, Tool};
+use crate::wasm_target;
 use anyhow::{Context, Result};
 use std::env::consts::EXE_SUFFIX;
 use std::path::PathBuf;
@@ -16,9 +17,9 @@ pub(crate) struct WasmArgs {
 }
 
 pub(crate) fn run(project: &Project, args: &WasmArgs) -> Result<()> {
-    let toolchain = WasmToolchain::find_or_set_up(project)?;
+    tools::ensure(project, &[Tool::Wasm])?;
     let (subcommand, rest) = args.cargo.split_first().context("specify a cargo command, such as `check`")?;
-    project.run(toolchain.cargo(project, subcommand).args(rest))
+    project.run(wasm_target::cargo(project, subcommand).args(rest))
 }
 
 /// Builds the wasm-bindgen tool at the version in Cargo.lock and returns its path.

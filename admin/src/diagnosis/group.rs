@@ -239,7 +239,7 @@ impl GroupDiagnosis {
                     it.retrying.map_or_else(|| "an unknown number of messages".into(), |n| pluralize(n, "message"));
                 let (failures, deliveries) = self.recent();
                 let errors = errors.join("; ");
-                let source = self.failing_topic().map(|it| format!(" from {}", it.topic)).unwrap_or_default();
+                let source = self.failing_topic().map_or_default(|it| format!(" from {}", it.topic));
                 (
                     format!(
                         "has failed {failures} of its last {deliveries} deliveries{source}, with {retrying} to retry: {errors}"

@@ -169,7 +169,7 @@ async fn ask_namesrv(cmd: &Invocation, address: &str) -> Namesrv {
         address: address.to_owned(),
         brokers: brokers.map(registrations),
         topics: topics.map(|list| list.topics.into_iter().collect()),
-        settings: settings.map(|response| parse_settings(&response.text())).unwrap_or_default(),
+        settings: settings.map_or_default(|response| parse_settings(&response.text())),
         remembered,
         behind_door,
     }

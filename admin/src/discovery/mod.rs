@@ -48,7 +48,7 @@ impl Departed {
 
 /// Returns the error for a command that found no broker in `cluster`, or no broker at all.
 pub(crate) fn no_brokers(cluster: Option<&str>) -> CommandError {
-    let scope = cluster.map(|cluster| format!(" in cluster {cluster}")).unwrap_or_default();
+    let scope = cluster.map_or_default(|cluster| format!(" in cluster {cluster}"));
     CommandError::Failed(format!(
         "no broker is registered{scope}; start a broker, or list the registered ones with clusterList"
     ))

@@ -234,7 +234,7 @@ pub(super) async fn queue(cmd: &Invocation) -> Result<CommandOutput, CommandErro
     let topic = cmd.require("topic")?;
     let address = match cmd.get("broker") {
         Some(address) => address.to_owned(),
-        None => cmd.topic_masters(topic).await?.into_iter().next().map(|(_, at)| at).unwrap_or_default(),
+        None => cmd.topic_masters(topic).await?.into_iter().next().map_or_default(|(_, at)| at),
     };
     let queue_id = cmd.parsed("queue", 0)?;
     let index = cmd.parsed("index", 0)?;

@@ -44,9 +44,6 @@ impl Cluster {
             QueryMessage { topic, key, max: MAX_MATCHES, start: Unix(0), end: Unix(i64::MAX), unique, by_tag: false };
         let request = Request::QueryMessage(query);
         let absent = [Code::QUERY_NOT_FOUND, Code::TOPIC_NOT_EXIST];
-        self.on_each(async |broker| {
-            Ok(self.find(broker, &request, &absent).await?.map(|at| at.body).unwrap_or_default())
-        })
-        .await
+        self.on_each(async |broker| Ok(self.find(broker, &request, &absent).await?.map_or_default(|at| at.body))).await
     }
 }

@@ -86,7 +86,7 @@ impl PermissionChange {
             })),
             Self::Set { actions, is_allowed } => {
                 let before = before.filter(|entry| entry.is_allowed == *is_allowed);
-                let source_ips = before.map(|entry| entry.source_ips.clone()).unwrap_or_default();
+                let source_ips = before.map_or_default(|entry| entry.source_ips.clone());
                 Self::Grant { actions: actions.clone(), is_allowed: *is_allowed, source_ips }.apply(resource, None)
             }
             Self::Revoke { actions } => {
@@ -147,7 +147,7 @@ pub(super) async fn read_users(cmd: &Invocation, address: &str, name: Option<&st
             name: name.into(),
             is_super: has("userType", "Super"),
             is_enabled: !has("userStatus", "disable"),
-            permissions: by_subject.get(&*subject).copied().map(permissions).unwrap_or_default(),
+            permissions: by_subject.get(&*subject).copied().map_or_default(permissions),
         }
     });
     Ok(users.collect())
@@ -262,7 +262,7 @@ impl Invocation {
     ) -> Result<bool> {
         let subject = &format!("User:{user}");
         let acl = objects(&self.request(address, &Request::Auth(Auth::GetAcl { subject })).await?)?;
-        let current = acl.first().map(permissions).unwrap_or_default();
+        let current = acl.first().map_or_default(permissions);
         let mut changes = Vec::new();
         for resource in resources {
             let before = current.iter().find(|entry| entry.resource == *resource && !entry.is_fallback);

@@ -360,7 +360,7 @@ impl Bridge {
                     cluster.send_keepalive(now, &address, Owner::Ignored);
                 } else {
                     cluster.close_unused(now, &address);
-                    self.reports.forget(None, Some(&*address).filter(|_| side == Side::Local));
+                    self.reports.forget(None, (side == Side::Local).then_some(&*address));
                 }
             }
         }

@@ -170,7 +170,7 @@ impl Sources {
         };
         let select = |is_former| self.brokers.iter().filter(move |(_, source)| source.is_former == is_former);
         for (name, source) in select(false).chain(select(true)) {
-            let day = source.absent_since.map(|day| format!("{day}")).unwrap_or_default();
+            let day = source.absent_since.map_or_default(|day| format!("{day}"));
             let entry = match source.replaced_at {
                 _ if source.is_former => format!(";0,x,{name}"),
                 0 => format!(";{:X},{day},{name}", source.address),

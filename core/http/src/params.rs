@@ -128,7 +128,7 @@ pub fn parse(request: &Parts, has_body: bool) -> Result<ApiRequest, ApiError> {
     let mut query = parse_query(request.uri.query().unwrap_or_default())?;
     let work = names.split_once('/').and_then(|(topic, rest)| Some((topic, rest.strip_prefix("groups/")?)));
     let mut target = work.map_or_else(|| parse_target(names, &mut query), |(topic, _)| parse_path(topic))?;
-    target.uri = request.uri.path_and_query().map(ToString::to_string).unwrap_or_default();
+    target.uri = request.uri.path_and_query().map_or_default(ToString::to_string);
     if let Some((_, path)) = work {
         if request.method != Method::POST {
             return Err(ApiError::bad_method("POST, OPTIONS", "use POST"));

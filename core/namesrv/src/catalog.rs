@@ -317,7 +317,7 @@ impl NameServer {
         response.store = self.catalogs.stores.get(&request.broker).map(|(_, mark)| mark.clone());
         for LiveBroker { conn, identity, .. } in self.masters(cluster) {
             let store = self.catalogs.stores.get(&identity.name).filter(|(sender, _)| sender == conn);
-            response.masters.push((identity.name.clone(), store.map(|(_, mark)| mark.id.clone()).unwrap_or_default()));
+            response.masters.push((identity.name.clone(), store.map_or_default(|(_, mark)| mark.id.clone())));
         }
         Ok(Some(seal::seal(secret.as_ref(), response.encode())))
     }

@@ -120,7 +120,7 @@ fn values<'a>(json: &'a str, path: &str) -> Vec<Cow<'a, str>> {
     let mut values = Vec::new();
     let mut read = |r: &mut Reader<'a>| r.text().map(|text| values.push(text));
     let parsed = if r.at_list() { r.list(read) } else { read(&mut r) };
-    parsed.map(|()| values).unwrap_or_default()
+    parsed.map_or_default(|()| values)
 }
 
 /// Splits `tokenRequiredClaims` into each claim's name, its values, and whether it must have or lack one of them.

@@ -477,7 +477,7 @@ impl Caller<'_> {
         // A user's permission for a retry or dead-letter topic comes from its consumer group.
         let group = resource.group().filter(|_| subject.is_none());
         let resource = group.map_or(resource, |group| Resource(ResourceKind::Group, group));
-        let holder = subject.map(|subject| format!(" (token subject {})", subject.name)).unwrap_or_default();
+        let holder = subject.map_or_default(|subject| format!(" (token subject {})", subject.name));
         let actions = actions.to_string().replace(',', " or ");
         let is_room = subject.is_some() && resource.lite_topic().is_some();
         let claim = if is_room { ", and a ${grant} policy also needs it in the token's skylark claim" } else { "" };

@@ -306,7 +306,7 @@ fn setting_flags(command: &Command) -> Option<OptionText> {
 
 /// Converts the text that follows a command's options in `--help` to Markdown. Examples become a code block.
 fn examples_and_notes(command: &Command) -> String {
-    let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let help = command.get_after_help().map_or_default(ToString::to_string);
     help.split_terminator("\n\n").fold(String::new(), |mut text, paragraph| {
         let _ = if paragraph.starts_with("Example") {
             let examples: Vec<&str> = paragraph.lines().skip(1).map(str::trim).collect();
@@ -377,7 +377,7 @@ fn option_text(arg: &Arg) -> OptionText {
     if let Some(variable) = arg.get_env() {
         let _ = write!(description, "<br>Environment variable: `{}`", variable.to_string_lossy());
     }
-    let short = arg.get_short().map(|short| format!("`-{short}`, ")).unwrap_or_default();
+    let short = arg.get_short().map_or_default(|short| format!("`-{short}`, "));
     let name = arg.get_long().map_or_else(|| arg.to_string(), |long| format!("--{long}"));
     OptionText { name, item: format!("- {short}`{arg}`: {description}\n") }
 }

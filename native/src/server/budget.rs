@@ -60,7 +60,7 @@ struct Pool {
 impl Pool {
     fn try_acquire(&self, bytes: usize, max: usize) -> bool {
         self.used
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |used| (used + bytes <= max).then_some(used + bytes))
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |used| (used + bytes <= max).then_some(used + bytes))
             .is_ok()
     }
 

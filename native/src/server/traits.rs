@@ -91,7 +91,7 @@ where
         self.config().max_connections
     }
     fn readiness_details(&self) -> String {
-        self.raft_health().map(|health| health.to_string()).unwrap_or_default()
+        self.raft_health().map_or_default(|health| health.to_string())
     }
     fn collect_metrics(&mut self, now: Now, metrics: &mut Metrics) -> bool {
         Broker::collect(self, now, metrics)

@@ -252,7 +252,7 @@ impl FileSystem for OsFileSystem {
     }
 
     fn utc_offset(&self) -> i32 {
-        jiff::Zoned::now().offset().seconds() / 60
+        jiff::ZonedDateTime::now().offset().seconds() / 60
     }
 
     fn max_cached_files(&self) -> usize {

@@ -241,8 +241,7 @@ pub fn read<F: FileSystem>(
     }
     let outcome =
         if accepted.is_some() { "using the previous version" } else { "starting without the data in this file" };
-    let saved =
-        copies.first().map(|copy| format!(" The rejected file was saved as {}.", copy.display())).unwrap_or_default();
+    let saved = copies.first().map_or_default(|copy| format!(" The rejected file was saved as {}.", copy.display()));
     Ok(problem.map(|problem| format!("{}: {problem}; {outcome}.{saved} {}", path.display(), remedy(table))))
 }
 

@@ -166,9 +166,9 @@ impl IdleTraffic {
         vec![
             format!("{:.0}", self.seconds),
             self.payload.to_string(),
-            self.segments.map(|count| count.to_string()).unwrap_or_default(),
+            self.segments.map_or_default(|count| count.to_string()),
             per_day(self.payload),
-            self.segments.map(|count| per_day(self.payload + count * HEADER_BYTES)).unwrap_or_default(),
+            self.segments.map_or_default(|count| per_day(self.payload + count * HEADER_BYTES)),
         ]
     }
 }
@@ -185,7 +185,7 @@ fn print_drains(results: &[(Vec<Drain>, Vec<Drain>)], large: &[Option<f64>], sys
 
     let memory = results.iter().zip(large).map(|((ours, theirs), large)| {
         let peak = |drains: &[Drain]| spread(drains.iter().map(|drain| drain.peak_mib), 0);
-        vec![peak(ours), large.map(|mib| format!("{mib:.0}")).unwrap_or_default(), peak(theirs)]
+        vec![peak(ours), large.map_or_default(|mib| format!("{mib:.0}")), peak(theirs)]
     });
     let mut columns = vec![format!("Skylark, {megabytes} MB"), format!("Skylark, {} MB", LARGE_BACKLOG * megabytes)];
     columns.extend(systems.get(1).map(|nats| format!("{nats}, {megabytes} MB")));

@@ -35,7 +35,7 @@ const OPTIONS = JSON.stringify({
   tokens: { secret: SECRET, role: "web", maxConnections: MAX_CONNECTIONS },
 });
 const GUIDE = readFileSync(join(root, "docs/clients/http.md"), "utf8");
-const NODE = installRuntime("node");
+const NODE = process.execPath;
 const FRAMEWORKS = installTool("frameworks", "hono@5.0.6 @hono/node-server@2.2.0 express@5.3.0", "node_modules");
 // An installation blocks the event loop, so it must not run beside the tests.
 installRuntime("workerd");

@@ -1,4 +1,4 @@
-// Tests of the SQLite stores on a full disk. hosts.test.mjs runs them in Node 22, in a mount namespace of their own.
+// Tests of the SQLite stores on a full disk. hosts.test.mjs runs them in Node, in a mount namespace of their own.
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";

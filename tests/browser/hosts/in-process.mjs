@@ -1,4 +1,4 @@
-// Tests of `skylark-mq/server` that need the broker in their own process. hosts.test.mjs runs them in Node 22.
+// Tests of `skylark-mq/server` that need the broker in their own process. hosts.test.mjs runs them in Node.
 
 import assert from "node:assert/strict";
 import { execFileSync, spawnSync } from "node:child_process";

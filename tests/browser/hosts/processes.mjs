@@ -1,4 +1,4 @@
-// Runs the packed npm package's broker in Node 22, Deno, Bun and workerd, with the programs in docs/clients/javascript-brokers.md.
+// Runs the packed npm package's broker in Node, Deno, Bun and workerd, with the programs in docs/clients/javascript-brokers.md.
 
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";

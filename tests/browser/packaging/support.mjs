@@ -1,7 +1,6 @@
 // Runs build tools and the programs that they make from backend.ts.
 
 import { execFile } from "node:child_process";
-import { installRuntime } from "../install.mjs";
 
 /**
  * Returns the environment for one run of backend.ts.
@@ -15,7 +14,7 @@ export function backendEnv({ url, admin, token }, user) {
 }
 
 /**
- * Runs Node 22, which has SQLite, and returns its output. Rejects unless the process exits successfully by itself.
+ * Runs Node and returns its output. Rejects unless the process exits successfully by itself.
  *
  * @param {string} cwd
  * @param {string[]} args
@@ -25,7 +24,7 @@ export function backendEnv({ url, admin, token }, user) {
 export function runNode(cwd, args, env) {
   const options = { cwd, env: { PATH: process.env.PATH, NO_COLOR: "1", ...env }, timeout: 300_000 };
   return new Promise((resolve, reject) => {
-    execFile(installRuntime("node"), args, options, (error, stdout, stderr) => {
+    execFile(process.execPath, args, options, (error, stdout, stderr) => {
       if (error) reject(new Error(error.message + stdout));
       else resolve(stdout + stderr);
     });

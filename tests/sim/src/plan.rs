@@ -625,15 +625,15 @@ impl ClusterConfig {
     /// Applies settings given as `name number` pairs. Returns `false` if a name or number is invalid.
     pub fn apply_settings(&mut self, text: &str) -> bool {
         let words: Vec<&str> = text.split_whitespace().collect();
-        let mut pairs = words.chunks_exact(2);
-        let all_valid = pairs.by_ref().all(|pair| match (self.setting(pair[0]), pair[1].parse()) {
+        let (pairs, remainder) = words.as_chunks();
+        let all_valid = pairs.iter().all(|[name, value]| match (self.setting(name), value.parse()) {
             (Some(setting), Ok(value)) => {
                 *setting = value;
                 true
             }
             _ => false,
         });
-        all_valid && pairs.remainder().is_empty()
+        all_valid && remainder.is_empty()
     }
 }
 

@@ -14,7 +14,7 @@ export interface ServerOptions extends BrokerOptions {
 
 /**
  * Opens a store and starts a broker on it. The broker acknowledges a send once the message is on disk, and keeps the
- * process running until `close`. Needs Node 22.13 or later, Deno or Bun.
+ * process running until `close`. Needs Node 26 or later, Deno or Bun.
  *
  * Only one broker can have a store open. A second one fails with the `codeName` "STORAGE_LOCKED".
  */

@@ -524,7 +524,7 @@ export interface OutboxOptions {
   /** The maximum number of pending messages. Further sends fail with the code name "OUTBOX_FULL". Default: 10,000. */
   max?: number | undefined;
   /**
-   * The path of a SQLite file that holds the outbox, in Node 22.13 or later, Deno or Bun. It is created if it is missing.
+   * The path of a SQLite file that holds the outbox, in Node 26 or later, Deno or Bun. It is created if it is missing.
    * While a client has the file open, `connect` fails with the code name "STORAGE_LOCKED". Default: IndexedDB.
    */
   storage?: string | undefined;

@@ -95,8 +95,7 @@ function opener(given: WebSocketConstructor | undefined): (url: string) => objec
 /** Returns false in Bun, Deno, Cloudflare Workers and Electron's pages, although they have some of Node's modules. */
 function isNode(): boolean {
   const { process, navigator } = globalThis as Runtime;
-  // Node 20 has no navigator.
-  return process?.versions?.node !== undefined && (navigator?.userAgent ?? "Node.js").startsWith("Node.js");
+  return process?.versions?.node !== undefined && navigator?.userAgent?.startsWith("Node.js") === true;
 }
 
 /** Returns the way to a tab cluster. Each connection is a new channel, whose other end is posted on `given`. */

@@ -1,4 +1,4 @@
-// A WebSocket for Node. Node 20 has none, and that of later versions takes a third of the time of a send, because it masks the data one
+// A WebSocket for Node. Node's own takes a third of the time of a send, because it masks the data one
 // byte at a time.
 
 import { Framer, SHORT_PAYLOAD } from "./framer.js";

@@ -184,7 +184,7 @@ impl JsHost {
                 writer.text(topic);
                 writer.text(&format_address(born_host));
                 writer.text(&format_address(store_host));
-                writer.text(&body_error.as_ref().map(ToString::to_string).unwrap_or_default());
+                writer.text(&body_error.as_ref().map_or_default(ToString::to_string));
             }
             let times = message.reconsume_times;
             let start = body_range.start;

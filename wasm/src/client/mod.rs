@@ -533,7 +533,7 @@ impl MessageHeader {
             body,
             tag: self.tag,
             keys: self.keys.iter().flat_map(|keys| keys.split_ascii_whitespace()).map(Into::into).collect(),
-            properties: self.properties.as_deref().map(unpack_properties).unwrap_or_default(),
+            properties: self.properties.as_deref().map_or_default(unpack_properties),
             flag: 0,
         }
     }

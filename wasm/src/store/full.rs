@@ -133,7 +133,7 @@ impl PersistentStore {
             (batch, StoreHeader { start, end: end.max(start), ..state.committed }, state.fence)
         };
         // A browser has no space for the header, so `open` also derives the start of the log from the chunks.
-        let saved = Some(header).filter(|_| self.is_sqlite());
+        let saved = self.is_sqlite().then_some(header);
         if batch.expired_below.is_none() && batch.kept.is_none()
             || !matches!(write_batch(conn, &batch, saved, fence).await, Ok(None))
         {

@@ -6,7 +6,7 @@
 use super::cross;
 use crate::audit::NpmLock;
 use crate::project::{Project, copy_file, sources, stdout_of};
-use crate::toolchain::TARGET as WASM_TARGET;
+use crate::wasm_target::TARGET as WASM_TARGET;
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 use std::collections::BTreeMap;

@@ -5,7 +5,6 @@ use crate::build_web::{self, Quality};
 use crate::native::{self, TestBinary};
 use crate::node::Node;
 use crate::project::Project;
-use crate::toolchain::WasmToolchain;
 use crate::tools::Tool;
 use crate::{play, sim};
 use anyhow::{Result, anyhow};
@@ -17,7 +16,6 @@ use std::time::{Duration, Instant};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Build {
     NpmDependencies,
-    WasmStd,
     Tests,
     Nextest,
     DebugSimulator,
@@ -33,7 +31,6 @@ impl Build {
     fn description(self) -> &'static str {
         match self {
             Self::NpmDependencies => "npm dependencies",
-            Self::WasmStd => "std for wasm32",
             Self::Tests => "native tests",
             Self::Nextest => "test list for nextest",
             Self::DebugSimulator => "unoptimized simulator",
@@ -48,7 +45,7 @@ impl Build {
 
     fn dependencies(self, tier: Tier) -> &'static [Self] {
         match self {
-            Self::Package | Self::Lab => &[Self::NpmDependencies, Self::WasmStd],
+            Self::Package | Self::Lab => &[Self::NpmDependencies],
             Self::Nextest | Self::DebugSimulator => &[Self::Tests],
             Self::Console => &[Self::Package],
             Self::Page => &[Self::Console, Self::Lab],
@@ -62,7 +59,7 @@ impl Build {
     pub(super) fn tools(self, tier: Tier) -> Vec<Tool> {
         let own = match self {
             Self::NpmDependencies => Some(Tool::Node),
-            Self::WasmStd => Some(Tool::Wasm),
+            Self::Package | Self::Lab => Some(Tool::Wasm),
             Self::Nextest => Some(Tool::Nextest),
             _ => None,
         };
@@ -103,7 +100,6 @@ impl Builds {
                 let _lock = play::lock_page_build(project)?;
                 Node::set_up(project)?;
             }
-            Build::WasmStd => drop(WasmToolchain::find_or_set_up(project)?),
             Build::Tests => drop(self.test_binaries.set(native::build_tests(project)?)),
             Build::Nextest => nextest::build(project)?,
             Build::DebugSimulator => native::build_binary(project, "skylark-sim")?,

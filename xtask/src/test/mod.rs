@@ -261,7 +261,7 @@ fn run_one(project: &Project, suite: &'static Suite, run: &Run<'_>) -> Outcome {
     }
     // A suite whose build failed has no log.
     let describe = |error| Some(first_failure(&log)).filter(|text| !text.is_empty()).unwrap_or(format!("  {error:#}"));
-    let failure = result.as_ref().err().map(describe).unwrap_or_default();
+    let failure = result.as_ref().err().map_or_default(describe);
     Outcome {
         name: suite.name,
         duration: result.ok(),

@@ -5,9 +5,9 @@ use super::skips::SkipLog;
 use super::{Build, Builds, Tier, basic, nextest};
 use crate::native::{self, TestBinary};
 use crate::project::{Project, make_dir};
-use crate::toolchain::{TARGET, WasmToolchain, sysroot_flag};
 use crate::tools::{self, Tool};
-use crate::{audit, build_web, lint, manual, node::Node, play, sim, tidy, wasm_std};
+use crate::wasm_target::{self, TARGET};
+use crate::{audit, build_web, lint, manual, node::Node, play, sim, tidy};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use std::fs;
 use std::path::PathBuf;
@@ -88,9 +88,9 @@ pub(super) const SUITES: &[Suite] = &[
     suite("size", "the wasm modules and the npm package stay within their size limits", size)
         .needs(&[], &[Build::Page])
         .release_only(),
-    suite("no_std", "the core crates compile without std", no_std).needs(&[], &[Build::WasmStd]),
+    suite("no_std", "the core crates compile without std", no_std).needs(&[Tool::Wasm], &[]),
     suite("variants", "the features of each wasm module compile on their own", variants)
-        .needs(&[], &[Build::WasmStd])
+        .needs(&[Tool::Wasm], &[])
         .release_only(),
     UNIT,
     suite("java", "the official Java clients and the mqadmin commands", |project, run| run.modules(project, JAVA))
@@ -126,7 +126,7 @@ pub(super) const SUITES: &[Suite] = &[
     suite("wasm", "the npm package's types, and its tests in Node.js", wasm_suite)
         .needs(&[], &[Build::Package])
         .runs(Schedule::Shared),
-    suite("npm", "the packed npm package in Node.js 20 and 22, Deno, Bun and workerd", npm)
+    suite("npm", "the packed npm package in Node.js, Deno, Bun and workerd", npm)
         // The native tests include the launcher that runs a server under the systemd unit's filters.
         .needs(&[Tool::Chromium, Tool::Java, Tool::Python], &[Build::Page, Build::Server, Build::Tests])
         .runs(Schedule::Shared),
@@ -320,20 +320,20 @@ fn size(project: &Project, run: &Run<'_>) -> Result<()> {
 /// Checks that core compiles against a sysroot with only `core` and `alloc`. First verifies that a crate that uses std
 /// fails to compile there, because the check would otherwise prove nothing.
 fn no_std(project: &Project, _: &Run<'_>) -> Result<()> {
-    let toolchain = WasmToolchain::find_or_set_up(project)?;
-    let sysroot = wasm_std::without_std(project, &toolchain)?;
+    let sysroot = wasm_target::sysroot_without_std(project)?;
+    let sysroot_flag = format!("--sysroot={}", sysroot.display());
     let probe = project.target.join("no-std-probe");
     make_dir(&probe)?;
     fs::write(probe.join("probe.rs"), "pub fn now() -> std::time::Instant { std::time::Instant::now() }\n")?;
-    let mut rustc = project.command(&toolchain.rustc);
+    let mut rustc = project.command("rustc");
     rustc.args(["--crate-type", "rlib", "--edition", "2024", "--target", TARGET, "--out-dir"]);
-    rustc.arg(&probe).arg(sysroot_flag(&sysroot)).arg(probe.join("probe.rs"));
+    rustc.arg(&probe).arg(&sysroot_flag).arg(probe.join("probe.rs"));
     if project.run(&mut rustc).is_ok() {
         bail!("the no_std check is ineffective: a crate that uses std compiled with the sysroot {}", sysroot.display());
     }
     // The broker's `raft` feature is disabled here, because the `raft` crate needs std.
-    let mut cargo = toolchain.cargo(project, "check");
-    cargo.env("CARGO_TARGET_WASM32_UNKNOWN_UNKNOWN_RUSTFLAGS", sysroot_flag(&sysroot));
+    let mut cargo = wasm_target::cargo(project, "check");
+    cargo.env("CARGO_TARGET_WASM32_UNKNOWN_UNKNOWN_RUSTFLAGS", &sysroot_flag);
     cargo.env("CARGO_TARGET_DIR", project.target.join("no-std-build"));
     cargo.args(["bridge", "broker", "client-core", "grpc", "namesrv"].map(|name| format!("--package=skylark-{name}")));
     cargo.args(["--quiet", "--features=skylark-client-core/handlers"]);
@@ -341,10 +341,9 @@ fn no_std(project: &Project, _: &Run<'_>) -> Result<()> {
 }
 
 fn variants(project: &Project, _: &Run<'_>) -> Result<()> {
-    let toolchain = WasmToolchain::find_or_set_up(project)?;
     let config = build_web::read_config(project)?;
     config.variants.values().try_for_each(|variant| {
-        let mut cargo = toolchain.cargo(project, "check");
+        let mut cargo = wasm_target::cargo(project, "check");
         cargo.args(["--quiet", "--package", &config.package, "--no-default-features"]);
         project.run(cargo.args(["--features", &variant.features.join(",")]))
     })

@@ -178,7 +178,7 @@ impl Lane {
     pub(super) fn destination_masters(&self, cx: &Context) -> Vec<(String, Arc<str>)> {
         let routes = &cx.cluster(Side::Remote).routes;
         let existing = routes.get(&self.names.mapping.destination.topic).filter(|route| !route.brokers.is_empty());
-        existing.or(routes.get(TEMPLATE_TOPIC)).map(masters).unwrap_or_default()
+        existing.or(routes.get(TEMPLATE_TOPIC)).map_or_default(masters)
     }
 }
 

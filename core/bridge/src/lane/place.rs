@@ -343,7 +343,7 @@ impl Lane {
         let Some(address) = self.destination.clone().filter(|_| self.placement.is_floor_unverified) else {
             return false;
         };
-        let broker = self.placement.choice.target.as_ref().map(|it| it.broker.clone()).unwrap_or_default();
+        let broker = self.placement.choice.target.as_ref().map_or_default(|it| it.broker.clone());
         self.take_step(cx, PlacementStep { action: Action::FindStart, brokers: Vec::from([(broker, address)]) });
         true
     }
@@ -411,7 +411,7 @@ impl Lane {
         mut step: PlacementStep,
         response: &Response<'_>,
     ) -> Result<(), Fault> {
-        let broker = step.brokers.first().map(|(name, _)| name.clone()).unwrap_or_default();
+        let broker = step.brokers.first().map_or_default(|(name, _)| name.clone());
         let state = || LaneState::decode(response.body).map_err(|_| self.malformed("an invalid lane state"));
         match (response.code, step.action) {
             // Without a saved floor, each restart would skip to a new start position.

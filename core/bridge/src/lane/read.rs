@@ -352,7 +352,7 @@ impl Lane {
             // A lite topic that expired starts again at an unrelated offset.
             let is_new = first.is_some_and(|first| properties::get(first.record.properties, LITE_FIRST).is_some());
             if from > 0 && from < missing_to && !(is_new && self.reader.was_caught_up) {
-                self.record_gap(cx, from, Some(missing_to).filter(|_| !is_new));
+                self.record_gap(cx, from, (!is_new).then_some(missing_to));
             } else if start == Some(0) && !is_new && self.record_late_start(cx, missing_to) {
                 // The first offset of a lite topic is unknown, so only the last missing message is certain.
                 self.counts.lost += u64::from(self.progress.has_seen_start());

@@ -339,7 +339,7 @@ impl Harness {
                 is_active = true;
             }
             for id in self.conns.keys().copied().collect::<Vec<_>>() {
-                let bytes = self.world.inboxes.get_mut(&id).map(std::mem::take).unwrap_or_default();
+                let bytes = self.world.inboxes.get_mut(&id).map_or_default(std::mem::take);
                 self.transmit(id, DOWN, bytes);
                 is_active |= self.deliver(id, UP) | self.deliver(id, DOWN);
                 if !self.world.is_open(id) {

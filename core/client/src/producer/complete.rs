@@ -107,7 +107,7 @@ impl Client {
     /// retry it, because each attempt would store another copy.
     fn fail_unconfirmed_send(&mut self, now: Now, id: SendId, response: &Response<'_>) {
         let Some(send) = self.producers.sends.get_mut(&id) else { return };
-        let broker = send.queue.as_ref().map(|queue| queue.broker.clone()).unwrap_or_default();
+        let broker = send.queue.as_ref().map_or_default(|queue| queue.broker.clone());
         let reason = format!("broker '{broker}' stored a message for topic '{}', but can still lose it", send.topic);
         let remedy = "check the broker's disk and slaves; sending it again may store a duplicate";
         let error =

@@ -22,7 +22,7 @@ pub(crate) fn parse_send_results(
         ClientError::new(ErrorKind::Malformed, detail)
     };
     let sent = response.send_receipt().map_err(|cause| malformed(&cause.to_string()))?;
-    let broker = queue.map(|queue| queue.broker.clone()).unwrap_or_default();
+    let broker = queue.map_or_default(|queue| queue.broker.clone());
     let queue = MessageQueue { topic: topic.clone(), broker, id: sent.queue_id };
     let first_offset = u64::try_from(sent.queue_offset).map_err(|_| malformed("negative queue offset"))?;
     let mut ids = sent.msg_id.split(',');

@@ -192,7 +192,7 @@ impl Kept {
 
     /// Returns the load of the next index that may have a record at `at`.
     fn search(&self, at: LogPos) -> Option<CacheMiss> {
-        let done = self.cache.searches.iter().find(|(other, _)| *other == at).map(|(_, id)| *id).unwrap_or_default();
+        let done = self.cache.searches.iter().find(|(other, _)| *other == at).map_or_default(|(_, id)| *id);
         let mut topic_hash = done.topic_hash;
         loop {
             topic_hash = self.parts.range(PartId { topic_hash, ..PartId::default() }..).next()?.0.topic_hash;

@@ -89,8 +89,7 @@ impl Bridge {
         if self.json {
             serve::print_ready_json(metrics.as_deref().map(|address| ("metrics", address)).as_slice());
         } else {
-            let metrics =
-                metrics.map(|address| format!(" Its metrics are at http://{address}/metrics.")).unwrap_or_default();
+            let metrics = metrics.map_or_default(|address| format!(" Its metrics are at http://{address}/metrics."));
             skylark_tools::terminal::output::announce(format!(
                 "The bridge {summary} is running.{metrics} Press Ctrl-C to stop."
             ));
@@ -147,7 +146,7 @@ impl Bridge {
             _ if !self.drain => return Ok(()),
             _ if !is_drained => {
                 let error = status.topics.iter().find_map(|topic| topic.error.as_ref());
-                let cause = error.map(|error| format!(" ({error})")).unwrap_or_default();
+                let cause = error.map_or_default(|error| format!(" ({error})"));
                 format!("stopped before every message was copied{cause}; run the same command again to continue")
             }
             (0, 0) => return Ok(()),

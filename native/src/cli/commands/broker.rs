@@ -104,7 +104,7 @@ impl Broker {
             let door = door.as_deref().map(|door| ("frontDoor", door));
             serve::print_ready_json(&[&[("broker", &*address)], door.as_slice()].concat());
         } else {
-            let door = door.map(|door| format!(", and its front door on {door}")).unwrap_or_default();
+            let door = door.map_or_default(|door| format!(", and its front door on {door}"));
             skylark_tools::terminal::output::announce(format!(
                 "The broker is listening on {address} ({summary}){door}. Press Ctrl-C to stop."
             ));

@@ -60,7 +60,7 @@ async fn query_peers(config: &BrokerConfig, own: &GroupView, security: &PeerSecu
     // Each peer is queried at its own pace, so that one that never responds hides no conflict with another.
     let mut queries: FuturesUnordered<_> = (0..others.len()).map(|index| query(index, Duration::ZERO)).collect();
     let mut responses: Vec<_> = others.iter().map(|address| ((*address).clone(), Err(no_response()))).collect();
-    let host = own_host(config).map(|host| host.to_string()).unwrap_or_default();
+    let host = own_host(config).map_or_default(|host| host.to_string());
     let mut conflict = None;
     let mut refused_since = None;
     let mut log_at = Instant::now() + PROGRESS_INTERVALS.0;

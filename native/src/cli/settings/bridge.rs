@@ -249,7 +249,7 @@ fn format_text(text: &str) -> String {
 }
 
 fn format_address(address: Option<&ClusterAddress>) -> String {
-    address.map(ToString::to_string).unwrap_or_default()
+    address.map_or_default(ToString::to_string)
 }
 
 fn format_mappings(mappings: &[Mapping]) -> String {

@@ -62,7 +62,7 @@ pub struct Faults {
 impl Faults {
     fn call(&self) -> io::Result<()> {
         let left = |left: u64| left.checked_sub(1);
-        let left = self.calls_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, left);
+        let left = self.calls_left.try_update(Ordering::Relaxed, Ordering::Relaxed, left);
         left.map(drop).map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 }

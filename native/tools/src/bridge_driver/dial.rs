@@ -102,7 +102,7 @@ impl Dialer {
         let dialed = tokio::time::timeout(DIAL_TIMEOUT, Box::pin(dialing)).await;
         let dialed = dialed.unwrap_or_else(|_| {
             let proxy = self.proxy.as_ref().filter(|proxy| proxy.applies_to(address));
-            let route = proxy.map(|proxy| format!(" through the proxy {proxy}")).unwrap_or_default();
+            let route = proxy.map_or_default(|proxy| format!(" through the proxy {proxy}"));
             Err(format!("timed out after {} s{route}", DIAL_TIMEOUT.as_secs()))
         });
         if self.urls.get(index).is_some_and(|(_, url)| url.is_gateway) {

@@ -62,7 +62,8 @@ impl Proxy {
     fn is_exempt(exceptions: &str, server: &str) -> bool {
         let Ok(uri) = format!("http://{}", server.to_ascii_lowercase()).parse::<Uri>() else { return false };
         // The matcher needs a proxy to return, and its `*` covers no IP address.
-        let matcher = Matcher::builder().all("proxy").no(format!("{exceptions},localhost,127.0.0.0/8,::1")).build();
+        let matcher =
+            Matcher::builder().all("proxy").no(format!("{exceptions},localhost,127.0.0.0/8,::1")).build_lossy();
         exceptions.trim() == "*" || matcher.intercept(&uri).is_none()
     }
 

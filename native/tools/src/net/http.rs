@@ -38,7 +38,7 @@ pub async fn send(
     };
     // `receive` reports any error of the connection.
     let (response, parts) = tokio::join!(receive, connection.without_shutdown());
-    Ok((response?, parts.map(|parts| parts.read_buf).unwrap_or_default()))
+    Ok((response?, parts.map_or_default(|parts| parts.read_buf)))
 }
 
 #[cfg(test)]

@@ -38,8 +38,7 @@ fn assert_fields_eq(frame: &Frame<'_>, expected: &Value) {
     found.sort();
     let mut want: Vec<(String, String)> = expected
         .as_object()
-        .map(|o| o.iter().map(|(k, v)| (k.clone(), v.as_str().expect("text").to_owned())).collect())
-        .unwrap_or_default();
+        .map_or_default(|o| o.iter().map(|(k, v)| (k.clone(), v.as_str().expect("text").to_owned())).collect());
     want.sort();
     assert_eq!(found, want);
 }

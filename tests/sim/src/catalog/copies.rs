@@ -68,8 +68,8 @@ impl World {
                 }
             }
         }
-        for node in 0..self.brokers().start {
-            let Some(Machine::NameServer(namesrv)) = &self.nodes[node].machine else {
+        for (node, state) in self.nodes.iter().enumerate().take(self.brokers().start) {
+            let Some(Machine::NameServer(namesrv)) = &state.machine else {
                 return Err("a NameServer is down".into());
             };
             let own = namesrv.catalog(&BrokerConfig::default().cluster).map(|copy| copy.stamp(true));

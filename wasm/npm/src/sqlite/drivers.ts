@@ -76,14 +76,6 @@ export function openDurableObjectSql(storage: DurableObjectSql, total: number): 
   });
 }
 
-/** Returns whether this runtime can open SQLite files. */
-export function hasSqlite(): Promise<boolean> {
-  return loadDriver().then(
-    () => true,
-    () => false,
-  );
-}
-
 async function loadDriver(): Promise<new (path: string) => Driver> {
   type Class = new (path: string) => Driver;
   const { versions } = (globalThis as { process?: { versions?: { node?: string; bun?: string } } }).process ?? {};
@@ -94,9 +86,7 @@ async function loadDriver(): Promise<new (path: string) => Driver> {
     return ((await import(/* @vite-ignore */ /* webpackIgnore: true */ name)) as { Database: Class }).Database;
   } catch {
     const runtime = versions?.node === undefined ? "this runtime" : `Node ${versions.node}`;
-    throw new UsageError(
-      `cannot open a SQLite file: ${runtime} has no node:sqlite; use Node 22.13 or later, Deno or Bun`,
-    );
+    throw new UsageError(`cannot open a SQLite file: ${runtime} has no node:sqlite; use Node 26 or later, Deno or Bun`);
   }
 }
 

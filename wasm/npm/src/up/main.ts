@@ -4,7 +4,6 @@
 import process from "node:process";
 import { SkylarkError } from "../errors.js";
 import type { BrokerEvent } from "../server/types.js";
-import { hasSqlite } from "../sqlite/drivers.js";
 import { apply } from "./apply.js";
 import { type Config, readConfig } from "./config.js";
 import { dlq } from "./dlq.js";
@@ -18,13 +17,8 @@ async function up(options: Options, config: Config | undefined): Promise<void> {
   });
   // The server's files are for this account only.
   process.umask(0o077);
-  let { dir } = options;
-  if (dir !== undefined && !(await hasSqlite())) {
-    const remedy = "use Node 22.13 or later to store it on disk";
-    console.error(`warning: Node ${process.versions.node} has no SQLite, so the data stays in memory; ${remedy}`);
-    dir = undefined;
-  }
-  const { namesrv, broker, playground, close } = await startServer({ ...options, dir }, config, report);
+  const { dir } = options;
+  const { namesrv, broker, playground, close } = await startServer(options, config, report);
   const summary = `Skylark is ready. Press Ctrl-C to stop it.
 
   Console     ${playground}

@@ -20,7 +20,7 @@ Options:
   -c, --config <FILE>       The native server's settings file
       --port <PORT>         Port of the NameServer and the console; 0 picks a free port [default: 9876]
       --broker-port <PORT>  Port of the broker [default: 10911, or a free port with --port 0]
-      --dir <DIR>           Data directory; needs Node 22.13 or later [default: .skylark]
+      --dir <DIR>           Data directory [default: .skylark]
       --memory              Keep the data in memory
       --origin <URL>        Allow pages from this origin, in addition to localhost; can be repeated
       --tokens <FILE>       Require a token (JWT) on WebSockets. TCP clients keep full access

@@ -43,13 +43,13 @@ const en = {
     {
       title: "JavaScript included",
       guide: "JavaScript guide",
-      text: "The skylark-mq package has a client and an embedded broker for browsers, workers and Node.js 20 or later.",
+      text: "The skylark-mq package has a client and an embedded broker for browsers, workers and Node.js 26 or later.",
     },
   ],
   installing: {
     title: "Install Skylark",
     status:
-      "Version 0.2.0 is not published yet, so build it from source. You need Rust 1.95 or later, a C compiler, and Node.js 20 or later. The server is tested on 64-bit Linux.",
+      "Version 0.2.0 is not published yet, so build it from source. You need Rust 1.100 or later, a C compiler, and Node.js 26 or later. The server is tested on 64-bit Linux.",
     build: "In a clone of the repository, install the binary:",
     start: "Start a NameServer and a broker. The server prints the console’s URL:",
     send: "In a second terminal, send and consume a message:",
@@ -95,13 +95,13 @@ const zh: typeof en = {
     {
       title: "原生支持 JavaScript",
       guide: "JavaScript 指南",
-      text: "skylark-mq 包提供客户端和嵌入式 Broker，适用于浏览器、Worker 和 Node.js 20 及以上版本。",
+      text: "skylark-mq 包提供客户端和嵌入式 Broker，适用于浏览器、Worker 和 Node.js 26 及以上版本。",
     },
   ],
   installing: {
     title: "安装 Skylark",
     status:
-      "0.2.0 版本尚未发布，请从源码构建。需要 Rust 1.95 及以上、C 编译器和 Node.js 20 及以上。服务端已在 64 位 Linux 上测试。",
+      "0.2.0 版本尚未发布，请从源码构建。需要 Rust 1.100 及以上、C 编译器和 Node.js 26 及以上。服务端已在 64 位 Linux 上测试。",
     build: "在仓库目录下安装二进制文件：",
     start: "启动 NameServer 和 Broker，启动后会打印控制台的 URL：",
     send: "另开一个终端，发送并消费一条消息：",

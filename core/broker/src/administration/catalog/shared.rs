@@ -85,5 +85,5 @@ impl<S: Store> Broker<S> {
 }
 
 fn setting_text(config: &BrokerConfig, key: &str) -> String {
-    settings::find(SETTINGS, key).map(|setting| (setting.get)(config)).unwrap_or_default()
+    settings::find(SETTINGS, key).map_or_default(|setting| (setting.get)(config))
 }

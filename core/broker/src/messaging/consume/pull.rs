@@ -117,10 +117,9 @@ impl<S: Store> Broker<S> {
     fn offset_reused(&self, source: &Source, next: i64) -> Reply<S::LogSlice> {
         let OffsetRange { min, max } = match source {
             Source::Queue(topic, id) => self.known_bounds(*topic, *id),
-            Source::Light(name) => self
-                .live_light_state(name)
-                .map(|state| OffsetRange { min: state.base, max: state.max })
-                .unwrap_or_default(),
+            Source::Light(name) => {
+                self.live_light_state(name).map_or_default(|state| OffsetRange { min: state.base, max: state.max })
+            }
         };
         let response = PullResponse::empty(Code::PULL_OFFSET_MOVED, "OFFSET_REUSED", next);
         Reply::Pulled(PullResponse { min: min as i64, max: max as i64, ..response })

@@ -140,8 +140,7 @@ impl<S: Store> Broker<S> {
             }
             let mut added = original.retry();
             added.push((ORIGIN_GROUP, group.to_owned().into()));
-            added
-                .push((INTERRUPTIONS, verdict.interruptions.map(|count| count.to_string()).unwrap_or_default().into()));
+            added.push((INTERRUPTIONS, verdict.interruptions.map_or_default(|count| count.to_string()).into()));
             DeliveryPlan {
                 topic: Some(to.into()),
                 queue_id,

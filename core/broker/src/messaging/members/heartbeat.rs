@@ -30,7 +30,7 @@ impl<S: Store> Broker<S> {
         let heartbeat = &*self.without_invalid_groups(call, heartbeat);
         #[cfg(feature = "grpc")]
         let heartbeat = &*self.with_known_subscriptions(call.conn, heartbeat);
-        let principal = &self.clients.principals.get(&call.conn).map(Principal::identity).unwrap_or_default();
+        let principal = &self.clients.principals.get(&call.conn).map_or_default(Principal::identity);
         self.clients.groups.check_capacity((call.conn, principal), heartbeat, self.config.max_client_bytes)?;
         for data in &heartbeat.consumers {
             // If the consumer group cannot be created, skip it. Its pulls are later refused with
@@ -51,7 +51,7 @@ impl<S: Store> Broker<S> {
         let config = &self.config;
         let filters = &mut self.clients.filters;
         let compile = &mut |new: &Subscription| filters.for_subscription(config, new).ok();
-        let principal = &self.clients.principals.get(&call.conn).map(Principal::identity).unwrap_or_default();
+        let principal = &self.clients.principals.get(&call.conn).map_or_default(Principal::identity);
         let (changed, sub_changed) =
             self.clients.groups.apply_heartbeat(now.mono, (call.conn, principal), heartbeat, compile);
         if let Some(other) = self.clients.groups.take_duplicate() {

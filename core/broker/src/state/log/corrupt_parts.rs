@@ -82,7 +82,7 @@ impl<S: Store, A> Log<S, A> {
             found.push(*part);
         }
         for part in found {
-            let topic = self.kept().part(part).map(|part| part.topic.clone()).unwrap_or_default();
+            let topic = self.kept().part(part).map_or_default(|part| part.topic.clone());
             self.events.push_back(ServerEvent::KeptFileCorrupt { part, topic });
         }
         while let Some(index) = self.delayed_loads.iter().position(|load| !self.awaits_repair(load.part)) {

@@ -89,7 +89,7 @@ impl<S: Store, A> Log<S, A> {
         let Some(slice) = read(size.clamp(MIN_RECORD_BYTES, MAX_RECORD_BYTES))? else { return Ok(None) };
         let is_intact = Record::parse(slice.as_ref())
             .is_ok_and(|(record, _)| record.position == at && record.size() == size && record.verify().is_ok());
-        Ok(Some(slice).filter(|_| is_intact))
+        Ok(is_intact.then_some(slice))
     }
 
     /// Returns whether a read at `at` failed because the record there is corrupt, and not because no record starts

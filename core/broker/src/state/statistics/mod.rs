@@ -432,7 +432,7 @@ impl Statistics {
 
     /// Returns a topic's size histograms by [`MessageKind`] and its counts by [`TopicEvent`], both since startup.
     pub fn topic_totals(&self, topic: TopicKey) -> ([Histogram; MessageKind::LABELS.len()], [u64; 4]) {
-        self.topics.get(topic.0 as usize).map(|topic| (topic.kinds, topic.events)).unwrap_or_default()
+        self.topics.get(topic.0 as usize).map_or_default(|topic| (topic.kinds, topic.events))
     }
 
     /// Returns the total that each consumer group has received from a topic since startup.

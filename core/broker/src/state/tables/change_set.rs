@@ -30,6 +30,6 @@ impl<K: Ord> ChangeSet<K> {
     /// Removes and returns the changed keys.
     #[cfg(feature = "raft")]
     pub fn take(&mut self) -> OrdSet<K> {
-        self.0.as_mut().map(core::mem::take).unwrap_or_default()
+        self.0.as_mut().map_or_default(core::mem::take)
     }
 }

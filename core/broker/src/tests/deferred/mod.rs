@@ -478,7 +478,7 @@ fn java_timer_log_is_trusted_up_to_last_valid_entry() {
     // Make the timer files look as if the Java broker wrote them: remove Skylark's entry checksums and wheel checksum,
     // and set the checkpoint behind the end of the timer log.
     let Ok(mut log) = node.timer.load(TimerLoad::Log { at: 0, len: 200 * UNIT }) else { panic!("bytes") };
-    let units = log.chunks_exact_mut(UNIT).filter(|unit| TimerLogUnit::decode(unit).is_some());
+    let units = log.as_chunks_mut::<UNIT>().0.iter_mut().filter(|unit| TimerLogUnit::decode(unit.as_slice()).is_some());
     units.for_each(|unit| unit[44..].fill(0));
     node.timer.save(&TimerWrite { log, clear_wheel: true, ..TimerWrite::default() });
     let checkpoint = node.tables.get_mut(&Table::TimerCheck).expect("saved");
@@ -506,7 +506,12 @@ fn message_that_java_was_delivering_is_not_lost() {
         // writes no entry for an overdue message. It delivers that message on one thread while another thread adds the
         // next message to the timer log.
         let log = node.timer.load(TimerLoad::Log { at: 0, len: times.len() * UNIT }).expect("bytes");
-        let units = log.chunks_exact(UNIT).filter_map(TimerLogUnit::decode).filter(|unit| unit.due_ms() > T0 + 1000);
+        let units = log
+            .as_chunks::<UNIT>()
+            .0
+            .iter()
+            .filter_map(|unit| TimerLogUnit::decode(unit))
+            .filter(|unit| unit.due_ms() > T0 + 1000);
         let log = units.flat_map(|unit| unit.encode()).collect();
         node.timer.save(&TimerWrite { log, truncate: true, clear_wheel: true, ..TimerWrite::default() });
         let checkpoint = TimerCheckpoint { read_time_ms: T0 + 1000, ..TimerCheckpoint::default() };

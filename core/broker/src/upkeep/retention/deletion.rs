@@ -151,7 +151,7 @@ impl<S: Store> Broker<S> {
 
     /// Replaces the paused run, and tells the lower floors about its progress.
     pub(super) fn replace_run(&mut self, run: Option<Box<Run>>) -> Option<Box<Run>> {
-        self.limits.run = run.as_deref().map(Run::progress).unwrap_or_default();
+        self.limits.run = run.as_deref().map_or_default(Run::progress);
         mem::replace(&mut self.retention.run, run)
     }
 

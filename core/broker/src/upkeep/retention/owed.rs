@@ -76,7 +76,7 @@ impl Run {
 impl<S: Store> Broker<S> {
     /// Returns whether a group has started, or moved back, at a message that the run is about to delete as not owed.
     pub(super) fn take_new_claims(&mut self, run: &mut Run) -> bool {
-        let rewinds = self.tables.offsets.rewinds.as_mut().map(mem::take).unwrap_or_default();
+        let rewinds = self.tables.offsets.rewinds.as_mut().map_or_default(mem::take);
         let mut pairs = rewinds.iter().flat_map(|(group, names)| names.iter().map(move |name| (group, name)));
         pairs.any(|(group, name)| {
             if let Some(lite) = LiteTopic::from_queue(name) {

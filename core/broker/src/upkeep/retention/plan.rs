@@ -216,7 +216,7 @@ impl<S: Store> RetentionContext<'_, S> {
         let by_age = self.broker.expired_start(self.run);
         let is_for_cap = self.run.plan.for_cap.max(self.run.plan.for_headroom) > self.run.old_start;
         for (name, share) in &mut self.run.shares {
-            let own = self.broker.committed_tables().topics.get(name).map(|topic| topic.policy).unwrap_or_default();
+            let own = self.broker.committed_tables().topics.get(name).map_or_default(|topic| topic.policy);
             if !self.run.is_measuring {
                 // Only a run that has searched can count a loss, so every kept record stays until then.
                 share.owed = Some(LogPos(0));

@@ -275,7 +275,7 @@ impl Space<'_> {
 
     fn largest_history(&self, shares: &OrdMap<String, Share>) -> String {
         let sizes = shares.keys().zip(self.sizes(shares, Class::History, self.newest));
-        sizes.max_by_key(|(_, size)| *size).map(|(name, _)| name.clone()).unwrap_or_default()
+        sizes.max_by_key(|(_, size)| *size).map_or_default(|(name, _)| name.clone())
     }
 
     /// Evicts records after a copy has failed for lack of space.

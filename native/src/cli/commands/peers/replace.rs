@@ -152,7 +152,7 @@ impl Replace {
                 return Ok(plan);
             }
             let problems = diagnose(&survey).problems;
-            let cause = problems.first().map(|problem| format!(" ({})", problem.message)).unwrap_or_default();
+            let cause = problems.first().map_or_default(|problem| format!(" ({})", problem.message));
             wait(patience, &format!("no Raft group on the hosts in peers has a responding leader{cause}")).await?;
         }
     }

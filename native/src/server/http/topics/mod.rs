@@ -157,7 +157,7 @@ async fn redirect(
         ApiRequest::Combined(members) => members,
     };
     for (mut target, params) in members.into_iter().filter_map(|member| member.request.ok()) {
-        target.uri = parts.uri.path_and_query().map(ToString::to_string).unwrap_or_default();
+        target.uri = parts.uri.path_and_query().map_or_default(ToString::to_string);
         if let Ok(redirect) = locator.redirect(&target, &Operation::Stream(params)).await {
             return Ok(redirect);
         }

@@ -55,7 +55,7 @@ impl SendMessage {
         let queue = queues.into_iter().find(|at| *at.broker == **broker && self.qid.is_none_or(|id| id == at.id));
         queue.map(Some).ok_or_else(|| {
             let topic = &self.topic;
-            let id = self.qid.map(|id| format!(" {id}")).unwrap_or_default();
+            let id = self.qid.map_or_default(|id| format!(" {id}"));
             CommandError::Failed(format!(
                 "topic {topic} has no writable queue{id} on {broker}; see `skylark topic describe {topic}`"
             ))

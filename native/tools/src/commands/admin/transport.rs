@@ -90,7 +90,7 @@ pub struct KeepAlive {
 impl KeepAlive {
     /// Returns a transport with its own TLS settings and front doors, for a command that uses several clusters.
     pub fn with_tls(tls: Option<Connector>) -> Self {
-        let path = NetworkPath { tls: tls.map(OnceLock::from).unwrap_or_default(), front_doors: Mutex::default() };
+        let path = NetworkPath { tls: tls.map_or_default(OnceLock::from), front_doors: Mutex::default() };
         Self { path: Some(path), ..Self::default() }
     }
 

@@ -313,7 +313,7 @@ impl<'a> TopicIndex<'a> {
     }
 
     fn saved_source(&self, queue: &QueueId) -> Stamp {
-        self.saved.map(|saved| saved.source(queue)).unwrap_or_default()
+        self.saved.map_or_default(|saved| saved.source(queue))
     }
 
     /// Returns the copies of every source queue.

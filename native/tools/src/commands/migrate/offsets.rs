@@ -133,7 +133,7 @@ async fn report_obstacles(
     let Some((topic, queue @ (broker, queue_id), Obstacle { first, .. })) = obstacles.first() else { return Ok(()) };
     let mut id = String::new();
     let scan = destination.scan(topic, queue, *first..first + 1, |record| {
-        id = properties::get(record.properties, UNIQ_KEY).map(|id| format!("{id} ")).unwrap_or_default();
+        id = properties::get(record.properties, UNIQ_KEY).map_or_default(|id| format!("{id} "));
     });
     scan.await?;
     let sum = |number: fn(&Obstacle) -> u64| obstacles.iter().map(|(.., obstacle)| number(obstacle)).sum::<u64>();

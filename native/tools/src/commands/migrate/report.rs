@@ -90,7 +90,7 @@ pub(super) struct MappingRow {
 
 impl Risk {
     pub(super) fn name(self) -> String {
-        self.to_possible_value().map(|value| value.get_name().into()).unwrap_or_default()
+        self.to_possible_value().map_or_default(|value| value.get_name().into())
     }
 }
 

@@ -79,7 +79,7 @@ struct Marker<'a> {
 
 impl TopicState {
     pub(super) fn source(&self, queue: &QueueId) -> Stamp {
-        self.sources.binary_search_by(|(known, _)| known.cmp(queue)).map(|at| self.sources[at].1).unwrap_or_default()
+        self.sources.binary_search_by(|(known, _)| known.cmp(queue)).map_or_default(|at| self.sources[at].1)
     }
 }
 
@@ -147,7 +147,7 @@ impl<'a> StateLane<'a> {
     async fn try_append(&self, parts: &[&str], is_state: bool) -> Result<()> {
         let no_lane = || CommandError::Failed("it has no free lane (maxDurableLanes or maxUserLanes)".into());
         let LaneState { end: first, last, .. } = self.open().await?.ok_or_else(no_lane)?;
-        let previous = last.as_ref().map(|last| Marker::parse(&last.position)).unwrap_or_default();
+        let previous = last.as_ref().map_or_default(|last| Marker::parse(&last.position));
         let own = first..first + parts.len() as u64;
         for (end, text) in own.clone().zip(parts) {
             let marker = if is_state && end + 1 == own.end {

@@ -208,7 +208,7 @@ impl Change {
             table.print();
         }
         if self.confirmation.dry_run {
-            let effect = shrink_effect(updates).map(|effect| format!(" It would remove {effect}.")).unwrap_or_default();
+            let effect = shrink_effect(updates).map_or_default(|effect| format!(" It would remove {effect}."));
             print_sentence(&format!("Dry run: topic {} was not changed.{effect}", self.topic.get()));
         }
     }

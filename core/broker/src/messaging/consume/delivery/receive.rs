@@ -94,7 +94,7 @@ impl<S: Store> Broker<S> {
         }
         let start = if receiver.is_worker { PopStart::First } else { PopStart::Recent };
         let pop = HeldPop { filter, start, ..pop };
-        let client = Some(&*receiver.client).filter(|_| !receiver.is_worker);
+        let client = (!receiver.is_worker).then_some(&*receiver.client);
         let selector = self.add_reader(&pop, topic, FilterText::new(expression_type, expression), client)?;
         self.run_pop(now, HeldPop { selector, protocol: Protocol::Grpc(receiver), ..pop })
     }

@@ -56,7 +56,7 @@ impl TimerWheel {
     }
 
     fn count_units(&self, count: &mut PendingCount, bytes: &[u8]) {
-        for bytes in bytes.chunks_exact(UNIT) {
+        for bytes in bytes.as_chunks::<UNIT>().0 {
             let at = count.position;
             count.position += UNIT as u64;
             let Some(unit) = TimerLogUnit::decode(bytes) else { continue };

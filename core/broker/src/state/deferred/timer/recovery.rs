@@ -79,7 +79,12 @@ impl TimerWheel {
             (TimerState::Wheel(next, digest), TimerLoad::Wheel { from, count }) if from == *next => {
                 let read = self.checkpoint.map_or(0, |checkpoint| checkpoint.read_time_ms);
                 let mut total = *digest;
-                for (time, slot) in bytes.chunks_exact(SLOT).filter_map(Slot::decode).filter(|(time, _)| *time >= read)
+                for (time, slot) in bytes
+                    .as_chunks::<SLOT>()
+                    .0
+                    .iter()
+                    .filter_map(|slot| Slot::decode(slot))
+                    .filter(|(time, _)| *time >= read)
                 {
                     total = total.wrapping_add(slot.digest(time));
                     self.wheel.insert(time, slot);

@@ -34,7 +34,7 @@ impl ConsumerOffsets {
 
     /// Removes and returns the offsets whose in-flight state has changed, by queue.
     pub fn take_in_flight_changes(&mut self) -> OrdMap<GroupQueue, OrdSet<i64>> {
-        self.in_flight.changes.0.as_mut().map(core::mem::take).unwrap_or_default()
+        self.in_flight.changes.0.as_mut().map_or_default(core::mem::take)
     }
 
     /// Returns every queue that has a committed offset.

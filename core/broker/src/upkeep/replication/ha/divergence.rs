@@ -94,7 +94,7 @@ impl<S: Store> Broker<S> {
         // An Apache master returns corrupt records without checking them.
         let is_intact =
             Record::parse(response.body).is_ok_and(|(record, _)| record.position == at && record.verify().is_ok());
-        let remote = Some(response.body).filter(|_| response.is_success() && is_intact);
+        let remote = (response.is_success() && is_intact).then_some(response.body);
         let is_corrupt = response.code == RECORD_CORRUPT || response.is_success() && !is_intact;
         let is_last = Some(at) == self.log.last_record();
         let diverged = self.replication.master.as_ref().is_some_and(|master| master.diverged);

@@ -225,7 +225,7 @@ impl<S: Store> RaftContext<'_, S> {
                 let frame = node.encode_frame(RaftPayload::Status(node.status(from, has_data, false)));
                 node.peers.enqueue_control(from, frame);
                 node.request_read_index(from);
-                node.joining_peer = Some(from).filter(|_| !status.has_log);
+                node.joining_peer = (!status.has_log).then_some(from);
             }
         } else if node.matched(from).is_some_and(|matched| status.last_entry.1 < matched) {
             node.reset_peer_progress(from);
@@ -400,7 +400,7 @@ impl<S: Store> RaftContext<'_, S> {
         node.meta.lacks_tables = true;
         node.table_sync = TableSync::Idle;
         self.writer.mark_changed(Table::Replica);
-        let members = RaftMeta::decode(membership).map(|table| table.members).unwrap_or_default();
+        let members = RaftMeta::decode(membership).map_or_default(|table| table.members);
         node.state = NodeState::CatchingUp(CatchUp {
             from,
             target,
