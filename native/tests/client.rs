@@ -27,7 +27,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// into another checkout.
 fn skylark_binary() -> PathBuf {
     let test = std::env::current_exe().unwrap();
-    test.ancestors().nth(2).unwrap().join(format!("skylark{}", std::env::consts::EXE_SUFFIX))
+    let profile = test.ancestors().find(|dir| dir.join(".cargo-lock").exists()).unwrap();
+    profile.join(format!("skylark{}", std::env::consts::EXE_SUFFIX))
 }
 
 /// Returns a loopback address that refuses connections until a server binds it. Linux gives its port to no other socket.

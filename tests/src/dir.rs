@@ -6,12 +6,15 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
+/// Returns the directory of the Cargo profile that built the running executable. Cargo keeps its lock file there.
+pub(crate) fn profile_dir() -> PathBuf {
+    let exe = std::env::current_exe().expect("path of the current executable");
+    exe.ancestors().find(|dir| dir.join(".cargo-lock").exists()).expect("executable is in a target directory").into()
+}
+
 /// Returns Cargo's target directory.
 pub(crate) fn target_dir() -> PathBuf {
-    // A test binary is in target/PROFILE/deps, and the benchmark binary is in target/PROFILE.
-    let exe = std::env::current_exe().expect("path of the current executable");
-    let profile = exe.ancestors().skip(1).find(|dir| !dir.ends_with("deps"));
-    profile.and_then(Path::parent).expect("executable is in a target directory").to_owned()
+    profile_dir().parent().expect("a profile is in a target directory").into()
 }
 
 /// A temporary directory that is deleted on drop, unless the thread is panicking.

@@ -75,8 +75,7 @@ pub fn binary() -> PathBuf {
 
 /// Returns the path of a binary that was built with the running test.
 pub(crate) fn build_output(name: &str) -> PathBuf {
-    let exe = std::env::current_exe().expect("path of the test executable");
-    exe.parent().and_then(Path::parent).expect("test executable is in a target directory").join(name)
+    crate::dir::profile_dir().join(name)
 }
 
 /// A running server.

@@ -24,8 +24,8 @@ const FINGERPRINT_FILE: &str = "fingerprint.json";
 const RESTORED_MARKER: &str = "cache-restored";
 /// An empty file in the target directory that marks this clone as saved.
 const SAVED_MARKER: &str = "cache-saved";
-/// The subdirectories of a profile directory that cargo uses. The other entries are hard links to files in these.
-const PROFILE_DIRS: [&str; 3] = [".fingerprint", "build", "deps"];
+/// The subdirectory of a profile directory that has cargo's output. The other entries are hard links to files in it.
+const BUILD_DIR: &str = "build";
 /// Entries that are not cached: logs, screenshots, test files, and symlink trees that are cheap to recreate.
 const EXCLUDED: [&str; 12] = [
     "doc",
@@ -172,7 +172,7 @@ fn set_mtime(path: &Path, time: SystemTime) -> Result<()> {
 /// Copies a target directory, preserving modification times. An unchanged file is linked from the `previous` copy instead.
 fn copy(from: &Path, to: &Path, previous: Option<&Path>) -> Result<()> {
     fs::create_dir_all(to)?;
-    let is_profile_dir = from.join(PROFILE_DIRS[0]).exists();
+    let is_profile_dir = from.join(".cargo-lock").exists();
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let name = entry.file_name();
@@ -180,7 +180,7 @@ fn copy(from: &Path, to: &Path, previous: Option<&Path>) -> Result<()> {
         let target = to.join(entry.file_name());
         let name = name.to_string_lossy();
         let is_excluded = EXCLUDED.contains(&&*name) || from.ends_with("target") && EXCLUDED_AT_TOP.contains(&&*name);
-        if is_excluded || is_profile_dir && !PROFILE_DIRS.contains(&&*name) {
+        if is_excluded || is_profile_dir && name != BUILD_DIR {
             continue;
         }
         let previous = previous.map(|dir| dir.join(entry.file_name()));
@@ -228,7 +228,7 @@ mod tests {
         write(cached.join("same.rs"), "same");
         write(cached.join("other.rs"), "before");
         let fingerprint = Fingerprint::current(&Project::at(&cached)).expect("sources");
-        for name in ["debug/.fingerprint/a", "debug/deps/a.rlib", "debug/a", "debug/incremental/a", "java/a"] {
+        for name in ["debug/.cargo-lock", "debug/build/a.rlib", "debug/a", "debug/incremental/a", "java/a"] {
             write(cached.join("target").join(name), "compiled");
         }
         for name in ["dist/a", "java/dist/a", "grpc/python/a"] {
@@ -236,7 +236,7 @@ mod tests {
         }
         #[cfg(unix)]
         std::os::unix::fs::symlink("dist", cached.join("target/java/link")).expect("create a link");
-        let compiled = time(cached.join("target/debug/deps/a.rlib"));
+        let compiled = time(cached.join("target/debug/build/a.rlib"));
         write(clone.join("same.rs"), "same");
         write(clone.join("other.rs"), "after");
         write(clone.join("new.rs"), "new");
@@ -245,12 +245,12 @@ mod tests {
         write(clone.join("target/release/skylark"), "installed");
         assert!(has_build_output(&Project::at(&clone)));
 
-        assert_eq!(time(clone.join("target/debug/deps/a.rlib")), compiled);
+        assert_eq!(time(clone.join("target/debug/build/a.rlib")), compiled);
         assert_eq!(time(clone.join("target/java")), time(cached.join("target/java")));
         assert_eq!(time(clone.join("same.rs")), time(cached.join("same.rs")));
         assert!(time(clone.join("other.rs")) > compiled && time(clone.join("new.rs")) > compiled);
         let exists = |name: &str| clone.join("target").join(name).exists();
-        assert!(exists("debug/.fingerprint/a") && exists("java/a"));
+        assert!(exists("debug/build/a.rlib") && exists("java/a"));
         assert!(!exists("debug/a") && !exists("debug/incremental"), "cargo recreates these cheaply");
         assert!(!exists("dist") && !exists("grpc") && exists("java/dist/a"));
         assert!(cfg!(not(unix)) || exists("java/link/a"), "a link to a directory does not fail the copy");
