@@ -71,15 +71,19 @@ test("changing a topic's permission takes four clicks from the Overview and keep
   assert.equal(await page.title(), "wide · Topics · Skylark");
   assert.doesNotMatch(page.url(), /action|token/);
 
-  const retention = { attributes: { "reserve.time": "720", "reserve.bytes": `${10 * 2 ** 30}` } };
-  await operator.applyTopic(await operator.planTopic("wide", retention, { brokers: ["broker-a"] }));
   await openTopic(page, "wide", "storage");
   const storage = page.getByTestId("topic-storage");
-  await hasText(storage, /broker-a.*Size[\d.]+ KiB.*\d\d:\d\d:\d\d.*30 days or 10 GiB/);
   await hasText(storage, /broker-b.*3 days \(broker default\)/);
+  const retention = { attributes: { "reserve.time": "720", "reserve.bytes": `${10 * 2 ** 30}` } };
+  await assert.rejects(
+    operator.planTopic("wide", retention, { brokers: ["broker-a"] }),
+    /one retention on all brokers/,
+  );
+  await operator.applyTopic(await operator.planTopic("wide", retention));
+  await hasText(storage, /broker-a.*Size[\d.]+ KiB.*\d\d:\d\d:\d\d.*30 days or 10 GiB/);
+  await hasText(storage, /broker-b.*30 days or 10 GiB/);
 
   await openDialog("wide", "edit");
-  await dialog.getByTestId("brokers").selectOption("broker-a");
   await dialog.getByTestId("more").click();
   await dialog.getByTestId("attributes").fill("message.type=NORMAL\nreserve.time=2");
   await hasText(dialog.getByTestId("warning"), /is shorter.*To undo the change, run: .* --retention 30d/);

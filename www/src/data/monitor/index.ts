@@ -111,6 +111,7 @@ export function createMonitor(session: Session): Monitor {
   const [findings, setFindings] = createSignal<readonly Problem[] | null>(null);
   const [refusal, setRefusal] = createSignal("");
   const [overdue, setOverdue] = createSignal<readonly { readonly at: number }[]>([]);
+  let runningDiagnosis: AbortController | undefined;
   let triggers: Partial<Record<"brokers" | "groups" | "edges" | "diagnosis", () => void>> = {};
 
   createEffect(
@@ -176,13 +177,15 @@ export function createMonitor(session: Session): Monitor {
         }
       };
       const pollDiagnosis = async (): Promise<void> => {
+        runningDiagnosis = new AbortController();
+        const ended = AbortSignal.any([signal, runningDiagnosis.signal]);
         try {
           const { operator } = await session.commands("monitor");
           // Apache's NameServer forgets a broker that this page has seen leave.
-          const { problems, notes } = await operator.diagnose({ signal, expect: departed() });
-          if (!signal.aborted) setFindings([...problems, ...notes]);
+          const { problems, notes } = await operator.diagnose({ signal: ended, expect: departed() });
+          if (!ended.aborted) setFindings([...problems, ...notes]);
         } catch (error) {
-          if (!signal.aborted) setFindings([unreadable("unchecked", describe(error), reasonOf(error))]);
+          if (!ended.aborted) setFindings([unreadable("unchecked", describe(error), reasonOf(error))]);
         }
       };
       const diagnosisInterval = (): number => {
@@ -233,6 +236,15 @@ export function createMonitor(session: Session): Monitor {
     ].join(),
   );
   createEffect(on(states, (_, previous) => void (previous && triggers.diagnosis?.())));
+  // A diagnosis that began before a broker froze waits for it at each remaining step, and then reports it as up.
+  const unresponsive = createMemo(() => nodes().filter((node) => unresponsiveSince(node) !== null).length);
+  createEffect(
+    on(unresponsive, (count, previous = 0) => {
+      if (count <= previous) return;
+      runningDiagnosis?.abort();
+      triggers.diagnosis?.();
+    }),
+  );
 
   const issues = createMemo(() => {
     const isDismissed = ({ kind, subject }: Problem): boolean =>
