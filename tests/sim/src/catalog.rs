@@ -300,15 +300,16 @@ impl World {
     }
 
     /// Notes a producer that starts while an empty NameServer knows only brokers that have lost their stores. None of them
-    /// can tell the cluster from a new one.
+    /// can tell the cluster from a new one, so they may have created a provisional catalog.
     pub fn observe_route_request(&mut self, namesrv: usize) {
         let producer = self.brokers().end;
         let cluster = &self.plan.cluster;
+        let is_replacement = |copy: &Catalog| copy.head().id != self.catalog.converged.head().id;
         if let Some(Machine::NameServer(namesrv)) = &self.nodes[namesrv].machine
             && let Some(Machine::Client(client)) = &self.nodes[producer].machine
             && !self.catalog.outdated.is_empty()
             && namesrv.broker_count() > 0
-            && namesrv.catalog(&BrokerConfig::default().cluster).is_none()
+            && namesrv.catalog(&BrokerConfig::default().cluster).is_none_or(is_replacement)
             && (client.writable(&topic_name(0)).len() as u64) < cluster.brokers * cluster.queues
         {
             self.oracle.misled_producers.insert((producer, self.nodes[producer].incarnation));

@@ -6,15 +6,16 @@ const STEPS: &str =
 const REFERENCE: &str = include_str!("../../../docs/reference/cli.md");
 
 /// The commands that no step names, separated by commas, with the reason. A trailing `*` matches any text.
-const NOT_DRAWN: [(&str, &str); 9] = [
+const NOT_DRAWN: [(&str, &str); 10] = [
     (
         "changes no server",
-        "status,query,where,token,completions,config init,config renew,config check,config describe,config show*,edge *,catalog show,store verify,dlq list,dlq export,\
+        "status,peers can-stop,query,where,token,completions,config init,config renew,config check,config describe,config show*,edge *,catalog show,store verify,dlq list,dlq export,\
          topic list,topic describe,topic stats,topic lite,group list,group describe,user list,user describe,\
          admin get*,admin list*,admin query*,admin topic*,admin broker*,admin consumer*,admin producer*,\
          admin clusterList,admin haStatus,admin departedBrokers,admin statsAll,admin cleanExpiredCQ,admin cleanUnusedTopic",
     ),
     ("starts servers, which the test does with `namesrv` and `broker`", "up,namesrv,broker,cluster,gateway"),
+    ("needs hosts that run `up --peers`; see production.test.mjs", "peers replace"),
     ("runs when `status` prints it as a remedy", "catalog unify,admin addWritePerm"),
     ("needs a second cluster; see bridge.rs and cli_migrate.rs", "bridge,migrate"),
     ("only sends messages, as the clients do", "bench,admin sendMessage"),

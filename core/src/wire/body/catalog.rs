@@ -186,6 +186,8 @@ objects! {
         store_start: Option<u64> = "storeStart",
         /// Set while a broker with its own data copies an existing catalog. The rows then do not replace its values.
         is_joining: Option<bool> = "joining",
+        /// Set if the store has started without topics and without a catalog.
+        began_empty: Option<bool> = "beganEmpty",
     }
 
     /// The part of a log that the master of a broker name has served.

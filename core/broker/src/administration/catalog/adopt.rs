@@ -68,7 +68,7 @@ impl<S: Store> Broker<S> {
             None if due_at <= now && before.is_none() => {
                 let id = self.catalog_context().random_id("cluster ID");
                 let provisional_until =
-                    self.catalog.started_empty.then(|| self.now.wall.0.saturating_add(PROVISIONAL_MS));
+                    self.tables.holder.began_empty.map(|_| self.now.wall.0.saturating_add(PROVISIONAL_MS));
                 let head = Head { id, owner: self.config.name.clone(), provisional_until, ..Head::default() };
                 adoption.claim = Some(Claim { head, is_seen: false });
             }

@@ -32,10 +32,17 @@ impl<S: Store> Broker<S> {
     /// Loads the saved copy. `is_outdated` means that the file of a table was corrupt.
     pub(crate) fn restore_catalog(&mut self, saved: &CatalogFile, is_outdated: bool) {
         self.tables.merge_catalog(saved);
+        self.tables.holder.began_empty = saved.holder.began_empty;
         self.tables.holder.is_stale |= is_outdated && self.tables.catalog.exists();
         self.tables.add_initial_user(&self.config.name);
         if self.supports_catalog() {
             self.prepare_offers();
+            // Clients can create topics before the catalog exists, and a restart must not make the store look established.
+            let is_new =
+                self.catalog.started_empty && !self.tables.catalog.exists() && !self.config.namesrvs.is_empty();
+            if is_new && self.tables.holder.began_empty.replace(true).is_none() {
+                self.writer.mark_changed(Table::Catalog);
+            }
         }
     }
 
