@@ -5,12 +5,13 @@ mod history_queues;
 mod removed_queues;
 pub mod retention;
 
+use skylark_core::catalog::HAS_CATALOG;
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::prelude::*;
 use skylark_core::record::raft_marker::RAFT_TOPIC;
 use skylark_core::time::Now;
-use skylark_core::topic_attributes::{Recovery, set_recovery};
-use skylark_core::wire::body::catalog::Kind;
+use skylark_core::topic_attributes::{Recovery, TopicPolicy, set_recovery, set_retention};
+use skylark_core::wire::body::catalog::{Kind, Text};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::READER_GROUP;
 use skylark_core::wire::reply::Refusal;
@@ -94,6 +95,7 @@ impl<S: Store> Broker<S> {
         if self.tables.topics.has_drain_topic() && !self.is_slave() {
             self.guard_history_queues(&mut config);
         }
+        self.keep_cluster_retention(&mut config);
         self.update_recovery(now, &mut config);
         let name = config.name.clone();
         let is_new = self.tables.topics.get(&config.name).is_none();
@@ -110,6 +112,21 @@ impl<S: Store> Broker<S> {
                 self.announce_route_change(&name);
             }
             self.poll_register();
+        }
+    }
+
+    /// Gives a topic the retention that it has on other brokers, if this broker recreates it before it has reported its
+    /// deletion. The report would otherwise ask the cluster to remove that retention.
+    fn keep_cluster_retention(&self, config: &mut TopicConfig) {
+        let is_new = self.tables.topics.get(&config.name).is_none() && !self.is_slave();
+        if HAS_CATALOG
+            && is_new
+            && let Some(row) = self.tables.catalog.get(Kind::Topic, &config.name)
+            && let Some(retention) = row.value(&self.config.name).and_then(Text::retention)
+            && row.hosts().count() > 1
+            && !TopicPolicy::of(&config.attributes).retention().is_set()
+        {
+            set_retention(&mut config.attributes, retention);
         }
     }
 
