@@ -150,6 +150,11 @@ impl<S: Store> Broker<S> {
                 *limit = mirror.start.min(*limit);
                 true
             }
+            // This slave's tables can still claim a message that the master has skipped as corrupt, and then deleted.
+            Some(_) if mirror.start > start && *limit > start => {
+                *limit = mirror.start.min(*limit);
+                true
+            }
             Some(_) => false,
             None => plan.disk_reason == Reason::Leader || self.is_slave() && plan.target() <= start,
         };
