@@ -256,6 +256,7 @@ impl World {
     /// Removes a socket and notifies its node that the connection is closed.
     pub fn on_closed(&mut self, conn: ConnId) {
         if let Some(socket) = self.sockets.remove(&conn) {
+            self.allow_for_lost_pops(socket.node);
             self.with(socket.node, |machine, now| machine.closed(now, conn));
         }
     }
@@ -263,7 +264,9 @@ impl World {
     /// Closes a socket. The peer sees the close after the bytes already sent.
     pub fn close(&mut self, conn: ConnId) {
         self.write(conn, None);
-        self.sockets.remove(&conn);
+        if let Some(socket) = self.sockets.remove(&conn) {
+            self.allow_for_lost_pops(socket.node);
+        }
     }
 
     /// Removes the sockets of a node that went down. If `notify_peers` is false, as after a power failure, the peers do

@@ -58,11 +58,14 @@ impl World {
         self.oracle.require_settings_check(self.time);
         let mut elapsed = 0;
         let mut audit_delay = 0;
-        let stale_seconds = self.stale_until.saturating_sub(end).div_ceil(1_000_000);
         // The bandwidth limit outlasts the faults, and each retry of a large message is another record to replicate.
         let large_bytes = 4 * self.large_bodies.values().sum::<u64>();
         let transfer_seconds = large_bytes.checked_div(self.plan.cluster.bandwidth << 10).unwrap_or(0);
-        for second in 1..=stale_seconds + transfer_seconds + RECOVERY_SECONDS * (1 + self.plan.cluster.ordered) {
+        for second in 1.. {
+            let stale_seconds = self.stale_until.saturating_sub(end).div_ceil(1_000_000);
+            if second > stale_seconds + transfer_seconds + RECOVERY_SECONDS * (1 + self.plan.cluster.ordered) {
+                break;
+            }
             self.run_until(end + second * 1_000_000);
             if self.violation.is_some() {
                 return;

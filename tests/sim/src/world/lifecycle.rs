@@ -28,6 +28,20 @@ use crate::workload::ScheduledAction;
 const REVIVE_US: u64 = 5_000_000;
 
 impl World {
+    /// In a mixed group, a member without a lease can pop. The messages that it loses with its process or its connection stay
+    /// invisible for as long as a recovery may take, and only then does the broker revive them.
+    pub fn allow_for_lost_pops(&mut self, node: usize) {
+        let cluster = &self.plan.cluster;
+        // A client needs a few seconds to notice a connection that the last fault has broken.
+        let is_caused_by_fault = self.time < cluster.seconds * 1_000_000 + REVIVE_US;
+        if cluster.mixed == 2
+            && is_caused_by_fault
+            && self.nodes[node].role == (Role::Consumer { group: cluster.groups as usize })
+        {
+            self.stale_until = self.stale_until.max(self.time + REVIVE_US);
+        }
+    }
+
     /// Kills a node, with a power failure if `power` is set, and restarts it after `down` microseconds.
     pub fn kill(&mut self, node: usize, power: bool, down: u64) {
         self.nodes[node].flushed = self.max_flushed(node);
@@ -41,12 +55,7 @@ impl World {
             self.trace.record_event(self.time, "down", node, power.into());
             self.drop_sockets(node, !power);
         }
-        // In a mixed group, a member without a lease can pop. Its messages stay invisible for as long as a recovery may
-        // take, and only then does the broker revive them.
-        let cluster = &self.plan.cluster;
-        if cluster.mixed == 2 && self.nodes[node].role == (Role::Consumer { group: cluster.groups as usize }) {
-            self.stale_until = self.stale_until.max(self.time + REVIVE_US);
-        }
+        self.allow_for_lost_pops(node);
         let host = &mut self.nodes[node];
         host.incarnation += 1;
         host.timer_at = u64::MAX;
