@@ -10,7 +10,6 @@
 //! - `cluster_node` is one node of an in-browser cluster with several brokers, which also uses `store`.
 //! - `commands` provides mqadmin's commands and `operator` the typed operations, independently of the other modules.
 //!   `settings_file` parses the native server's settings.
-//! - `codecs` decompresses LZ4 and Zstandard bodies, also independently.
 //! - `convert`, `field_writer` and `events` convert values between Rust and JavaScript.
 //!
 //! Invariants:
@@ -26,7 +25,7 @@
 /// An allocator whose code is 2.5 KB smaller than the default's. The wasm modules without a server use it, because they
 /// allocate little and their download size matters.
 #[cfg(all(
-    any(feature = "bridge", feature = "client", feature = "tools", feature = "codecs"),
+    any(feature = "bridge", feature = "client", feature = "tools"),
     target_arch = "wasm32",
     not(feature = "broker")
 ))]
@@ -43,8 +42,6 @@ mod bridge;
 mod client;
 #[cfg(feature = "member")]
 mod cluster_node;
-#[cfg(feature = "codecs")]
-mod codecs;
 #[cfg(feature = "tools")]
 mod commands;
 #[cfg(any(feature = "bridge", feature = "client", feature = "broker"))]

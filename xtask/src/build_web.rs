@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::Deserialize;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -39,7 +39,7 @@ pub(crate) struct PackArgs {}
 /// The kind of build of the wasm modules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Quality {
-    /// One module with all features, without LTO or wasm-opt, stands in for every variant.
+    /// One module with all features, without LTO or wasm-opt, stands in for every variant of a crate.
     Development,
     /// Each variant is compiled, optimized and measured, as it ships.
     Release,
@@ -57,7 +57,7 @@ impl Quality {
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Config {
     #[serde(rename = "crate")]
-    pub(crate) package: String,
+    package: String,
     target: String,
     /// LLVM's options for link-time optimization.
     pub(crate) llvm_args: String,
@@ -67,9 +67,20 @@ pub(crate) struct Config {
     pub(crate) variants: BTreeMap<String, Variant>,
 }
 
+impl Config {
+    /// Returns the crate from which `variant` is built.
+    pub(crate) fn package_of<'a>(&'a self, variant: &'a Variant) -> &'a str {
+        variant.package.as_ref().unwrap_or(&self.package)
+    }
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Variant {
+    /// Replaces [`Config::package`].
+    #[serde(rename = "crate")]
+    package: Option<String>,
+    #[serde(default)]
     pub(crate) features: Vec<String>,
     /// Replaces [`Config::llvm_args`].
     llvm_args: Option<String>,
@@ -128,17 +139,24 @@ pub(crate) fn build(project: &Project, quality: Quality, modules: &[String]) -> 
 }
 
 fn build_development(project: &Project, config: &Config, dir: &Path) -> Result<()> {
+    let packages: BTreeSet<_> = config.variants.values().map(|variant| config.package_of(variant)).collect();
+    packages.into_iter().try_for_each(|package| build_all_features(project, config, package, dir))
+}
+
+/// Builds `package` once, and uses the result for each of its variants.
+fn build_all_features(project: &Project, config: &Config, package: &str, dir: &Path) -> Result<()> {
+    let variants: Vec<_> = config.variants.iter().filter(|(_, it)| config.package_of(it) == package).collect();
+    let (first, _) = variants.first().context("no variant uses the crate")?;
     let bindgen = wasm::bindgen(project)?;
-    let options = ["--all-features"];
-    let module = compile(project, Quality::Development, &config.package, "all variants", &options)?;
+    let module = compile(project, Quality::Development, package, "all variants", &["--all-features"])?;
     let inputs = hash_files(&[&module, &project.root.join("wasm-pack.toml"), &project.root.join(EMBED_SCRIPT)])?;
-    project.step_if_changed("bind all variants", &dir.join("client.wasm"), inputs, || {
+    project.step_if_changed(&format!("bind {package}"), &dir.join(format!("{first}.wasm")), inputs, || {
         let all = dir.with_extension("all");
         // Function names are a third of the module, and the server limits the bytes that it holds for one client.
         project.run(project.command(bindgen).args([&config.target, "all"]).arg(&module).arg(&all).arg("--strip"))?;
         let glue = fs::read_to_string(all.join("all.js")).context("cannot read the bindings")?;
         // Each variant gets its own copy of the glue, which holds the state of one instance of the module.
-        for (name, variant) in &config.variants {
+        for (name, variant) in variants {
             let file = format!("{name}.wasm");
             copy_file(&all.join("all_bg.wasm"), &dir.join(&file))?;
             copy_file(&all.join("all.d.ts"), &dir.join(format!("{name}.d.ts")))?;
@@ -155,17 +173,18 @@ fn build_release(project: &Project, node: &Node, config: &Config, dir: &Path) ->
     let cargo_turn = Mutex::new(());
     let build = |name: &str, variant: &Variant, bindgen: &Path| {
         let module = dir.join(format!("{name}.wasm"));
+        let package = config.package_of(variant);
         let features = variant.features.join(",");
         let llvm_args = format!("-Cllvm-args={}", variant.llvm_args.as_ref().unwrap_or(&config.llvm_args));
         let mut options = vec!["--no-default-features", "--features", &features];
         // Cargo writes every variant to the same file, so it cannot tell which variants are up to date.
-        let mut inputs = hash_sources(project, &config.package, &options)?;
+        let mut inputs = hash_sources(project, package, &options)?;
         options.extend(["--", &llvm_args]);
         inputs ^=
             hash_text(&format!("{:?}", (&options, variant.inline, variant.embed, &config.target, &config.wasm_opt)));
         project.step_if_changed(&format!("build {name}.wasm"), &module, inputs, || {
             let turn = cargo_turn.lock().unwrap_or_else(PoisonError::into_inner);
-            let compiled = compile(project, Quality::Release, &config.package, name, &options)?;
+            let compiled = compile(project, Quality::Release, package, name, &options)?;
             let own_copy = compiled.with_file_name(format!("{name}.compiled.wasm"));
             copy_file(&compiled, &own_copy)?;
             drop(turn);

@@ -115,7 +115,7 @@ fn crate_deps(path: &str, text: &str) -> Vec<Violation> {
             &["skylark-broker", "skylark-store"]
         }
         Some("native/store" | "native/tools") => &["skylark-broker", "skylark-grpc", "skylark-http"],
-        Some("wasm") => &["skylark", "skylark-client", "skylark-file-store", "skylark-tools"],
+        Some("wasm" | "wasm/codecs") => &["skylark", "skylark-client", "skylark-file-store", "skylark-tools"],
         _ => return Vec::new(),
     };
     let is_match = |line: &str| forbidden.contains(&line.split(['=', '.']).next().unwrap_or_default().trim());

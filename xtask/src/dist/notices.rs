@@ -33,6 +33,7 @@ impl Notices {
     pub(super) fn collect(project: &Project) -> Result<Self> {
         let metadata = cross::packages(project)?;
         let mut playground = crates(project, &metadata, "skylark-wasm", WASM_TARGET)?;
+        playground.extend(crates(project, &metadata, "skylark-codecs", WASM_TARGET)?);
         playground.extend(crates(project, &metadata, "skylark-sim", WASM_TARGET)?);
         playground.extend(npm_packages(project)?);
         let musl = read(MUSL_NOTICE.as_ref()).context("reinstall the musl-tools package")?;

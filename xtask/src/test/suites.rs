@@ -344,7 +344,7 @@ fn variants(project: &Project, _: &Run<'_>) -> Result<()> {
     let config = build_web::read_config(project)?;
     config.variants.values().try_for_each(|variant| {
         let mut cargo = wasm_target::cargo(project, "check");
-        cargo.args(["--quiet", "--package", &config.package, "--no-default-features"]);
+        cargo.args(["--quiet", "--package", config.package_of(variant), "--no-default-features"]);
         project.run(cargo.args(["--features", &variant.features.join(",")]))
     })
 }

@@ -1,4 +1,4 @@
-// The contract between wasm/src/codecs.rs and this package.
+// The contract between wasm/codecs/src/lib.rs and this package.
 
 /** Returns the decompressed bytes, or undefined if they exceed `limit`. Throws if the input is invalid. */
 export function lz4(input: Uint8Array, limit: number): Uint8Array | undefined;

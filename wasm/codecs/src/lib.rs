@@ -1,10 +1,27 @@
 //! Decompresses LZ4 and Zstandard message bodies, which Apache's Java client writes as standard frames.
 //!
-//! This is a separate wasm module, so that only programs that receive such a body download it. The TypeScript
-//! declarations are in `wasm/npm/src/wasm/codecs.d.ts`.
+//! This is a separate wasm module, so that only programs that receive such a body download it. It is a separate crate
+//! so that it links no `std`, whose panic handler would make the module 30% larger. The TypeScript declarations are in
+//! `wasm/npm/src/wasm/codecs.d.ts`.
 
+#![no_std]
+
+extern crate alloc;
+
+use alloc::vec::Vec;
 use skylark_core::record::compression::{self, CompressionError};
 use wasm_bindgen::prelude::*;
+
+#[cfg(target_arch = "wasm32")]
+#[global_allocator]
+static ALLOCATOR: rlsf::SmallGlobalTlsf = rlsf::SmallGlobalTlsf::new();
+
+/// Traps. The caller receives an exception, as it does for invalid data.
+#[cfg(target_arch = "wasm32")]
+#[panic_handler]
+fn panic(_: &core::panic::PanicInfo<'_>) -> ! {
+    core::arch::wasm32::unreachable()
+}
 
 /// Decompresses a sequence of LZ4 frames. Returns `None` if the output exceeds `limit` bytes.
 #[wasm_bindgen]
