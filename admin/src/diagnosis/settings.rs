@@ -1,5 +1,6 @@
 //! Reports configuration files that disagree with the cluster or with each other.
 
+use skylark_core::config::WhenLogFull;
 use skylark_core::ordered::OrdMap;
 
 use super::survey::{ReplicaSet, Survey};
@@ -58,11 +59,31 @@ fn difference(subject: &str, sets: &[&ReplicaSet], key: &str) -> Option<Problem>
         // Skylark 0.2 and Apache's brokers show the value in effect for an unset setting.
         let is_comparable = key != "cleanFileForciblyEnable" || details.settings.contains_key("takeOver");
         if let Some(value) = details.settings.get(key).filter(|_| is_comparable) {
-            addresses.entry(value).or_default().push(broker.address.clone());
+            addresses.entry(canonical(key, value)).or_default().push(broker.address.clone());
         }
     }
     let values: Vec<_> = addresses.iter().map(|(value, at)| format!("{value} on {}", abbreviate(at))).collect();
     let message = format!("the brokers of {subject} differ in {key}: {}", values.join("; "));
     let remedy = "unless this is deliberate, give their configuration files the same value, and restart the brokers that changed";
     (values.len() > 1).then(|| Problem::degraded("settings-differ", subject, message, remedy).into_warning())
+}
+
+/// Returns one name for the values of a setting that mean the same. A broker may report any of them.
+fn canonical<'a>(key: &str, value: &'a str) -> &'a str {
+    match WhenLogFull::parse(value) {
+        Ok(behavior) if key == "whenLogFull" => behavior.name(),
+        _ => value,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_names_of_one_value_do_not_differ() {
+        assert_eq!(canonical("whenLogFull", "keepHistory"), "refuse");
+        assert_eq!(canonical("whenLogFull", "dropOldest"), "dropOldest");
+        assert_eq!(canonical("maxLogBytes", "0"), "0");
+    }
 }
