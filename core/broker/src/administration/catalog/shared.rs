@@ -17,15 +17,19 @@ impl<S: Store> Broker<S> {
     /// Notes which shared settings the copy does not have yet. Runs at startup.
     pub(super) fn prepare_offers(&mut self) {
         self.catalog.started_empty = self.local().names(Kind::Topic).is_empty();
+        // A broker that ran Skylark 0.2 is listed without the values that it could not apply.
+        let rows = SHARED_SETTINGS.into_iter().filter_map(|key| self.tables.catalog.get(Kind::Setting, key));
+        let mut defined = rows.filter(|row| row.definition.is_some());
+        self.catalog.has_preceded_catalog |= defined.any(|row| row.value(&self.config.name).is_none());
         self.catalog.offers = SHARED_SETTINGS.map(|key| (key.into(), String::new())).into();
         self.update_offers();
         self.catalog.offers.retain(|(_, value)| !value.is_empty());
     }
 
-    /// Offers this broker's current value of each shared setting that the copy does not have yet.
+    /// Offers this broker's current value of each shared setting for which the copy gives it none.
     pub(super) fn update_offers(&mut self) {
         for (key, value) in &mut self.catalog.offers {
-            if self.tables.catalog.get(Kind::Setting, key).is_none_or(|row| row.definition.is_none()) {
+            if self.tables.catalog.get(Kind::Setting, key).is_none_or(|row| row.value(&self.config.name).is_none()) {
                 *value = setting_text(&self.config, key);
             }
         }
@@ -43,7 +47,8 @@ impl<S: Store> Broker<S> {
         let catalog = &self.tables.catalog;
         let is_founder = self.catalog.is_founder();
         self.catalog.offers.retain(|(key, offer)| {
-            let Some(value) = catalog.get(Kind::Setting, key).and_then(|row| row.definition.as_ref()) else {
+            let row = catalog.get(Kind::Setting, key).filter(|row| row.value(&self.config.name).is_some());
+            let Some(value) = row.and_then(|row| row.definition.as_ref()) else {
                 return true;
             };
             is_founder && prevailing(key, [&**offer, &*value.0].into_iter()) != Some(&value.0)
@@ -57,9 +62,10 @@ impl<S: Store> Broker<S> {
             let own = draft.definition.is_none().then(|| setting_text(&self.config, key));
             let known: Vec<Text> = draft.variants().filter_map(|value| value.clone()).collect();
             let offered = offers.iter().filter(|(name, _)| name == key).map(|(_, value)| &**value);
+            let fills_gap = offered.clone().next().is_some() && draft.values.values().any(Option::is_none);
             let values = known.iter().map(|value| &*value.0).chain(offered).chain(own.as_deref());
             let Some(value) = prevailing(key, values).map(Text::from) else { continue };
-            if own.is_some() || known.iter().any(|known| *known != value) {
+            if own.is_some() || fills_gap || known.iter().any(|known| *known != value) {
                 draft.set_all(Some(&value));
                 self.write_or_log(draft);
             }
