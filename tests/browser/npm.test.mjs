@@ -1,4 +1,4 @@
-// The packed npm package as others use it: installed into an empty folder.
+// The packed npm package as others use it: installed into an empty directory.
 
 import assert from "node:assert/strict";
 import { spawn, spawnSync } from "node:child_process";
