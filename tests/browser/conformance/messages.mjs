@@ -62,6 +62,13 @@ export const MESSAGE_CASES = [
     },
   },
   {
+    name: "a client that is still uploading receives the refusal",
+    async run(api) {
+      const body = "x".repeat(2 * SETTINGS.maxMessageSize);
+      for (let count = 0; count < 50; count++) await api.refuses("413 too_large", api.topic, { body });
+    },
+  },
+  {
     name: "a body may have exactly the maximum size, with or without a length",
     async run(api) {
       const body = "x".repeat(SETTINGS.maxMessageSize);

@@ -3,6 +3,7 @@
 import { UsageError } from "../errors.js";
 import { isCloudflareWorker } from "../runtime.js";
 import type { HttpApi, HttpTask } from "../wasm/broker.js";
+import { Upload } from "./upload.js";
 
 /** The start of the API's paths. Anything before it is the prefix under which an app has mounted the API. */
 export const API_PATH = "/topics/";
@@ -31,10 +32,20 @@ export class HttpRequests {
     }
     if (request.bodyUsed)
       throw new UsageError("the request's body is already read; mount broker.fetch before any body parser");
-    const [api, url] = [this.#api, new URL(request.url)];
+    const upload = new Upload(request);
+    const response = await this.#serve(request, upload, ignoredHeader);
+    if (!response.ok) await upload.discard();
+    return response;
+  }
+
+  #serve(request: Request, upload: Upload, ignoredHeader: string | undefined): Response | Promise<Response> {
+    const api = this.#api;
+    const url = new URL(request.url);
     if (!url.pathname.includes(API_PATH)) return failure(404, "not_found", "unknown path; use /topics/TOPIC");
     if (api === undefined || request.signal.aborted) return closed();
-    return new Promise((resolve) => new Exchange(request, url, resolve, this.#open).start(api, url, ignoredHeader));
+    return new Promise((resolve) => {
+      new Exchange(request, upload, url, resolve, this.#open).start(api, url, ignoredHeader);
+    });
   }
 
   /** Refuses new requests, and ends streams and long polls. Sends still get their responses. */
@@ -62,17 +73,18 @@ class Exchange {
   readonly isPrivate: boolean;
   task: HttpTask | undefined;
   readonly #request: Request;
+  readonly #upload: Upload;
   readonly #open: Set<Exchange>;
   #resolve: ((response: Response) => void) | undefined;
-  #input: ReadableStreamDefaultReader<Uint8Array> | undefined;
   #output: ReadableStreamDefaultController<Uint8Array> | undefined;
   #onDrained: (() => void) | undefined;
   #readTimer: ReturnType<typeof setTimeout> | undefined;
 
-  constructor(request: Request, url: URL, resolve: (response: Response) => void, open: Set<Exchange>) {
+  constructor(request: Request, upload: Upload, url: URL, resolve: (response: Response) => void, open: Set<Exchange>) {
     this.isPrivate =
       url.protocol === "https:" || LOOPBACK.test(url.hostname) || request.headers.get("x-forwarded-proto") === "https";
     this.#request = request;
+    this.#upload = upload;
     this.#resolve = resolve;
     this.#open = open;
   }
@@ -92,8 +104,7 @@ class Exchange {
   async read(timeoutMs: number): Promise<void> {
     this.#readTimer = setTimeout(() => this.task?.failed(true), timeoutMs);
     try {
-      this.#input ??= this.#request.body?.getReader();
-      const chunk = (await this.#input?.read())?.value;
+      const chunk = await this.#upload.read();
       if (chunk === undefined || chunk.BYTES_PER_ELEMENT === 1) this.task?.received(chunk);
       else this.task?.failed(false);
     } catch {
