@@ -166,6 +166,9 @@ pub struct MasterLink {
     pub fetch: FetchState,
     /// The start of the master's log at the last table synchronization, or 0 before the first one.
     pub log_start: LogPos,
+    /// The value of `log_start` when the local log last caught up with the master's. The local log has the delivery or the
+    /// copy of each deferred message below it, unless the master has lost that message.
+    pub released_end: LogPos,
     /// Whether the master sent data that does not continue the local log.
     pub diverged: bool,
     /// Whether the master's log ends before the local log.
@@ -218,6 +221,7 @@ impl MasterLink {
             pending: None,
             fetch: FetchState::Down(now),
             log_start: LogPos(0),
+            released_end: LogPos(0),
             diverged: false,
             is_shorter: false,
             lacks_last: false,

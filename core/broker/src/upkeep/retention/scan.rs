@@ -244,7 +244,10 @@ impl<S: Store> RetentionContext<'_, S> {
                 self.add_heads(claim_of(&hold.group, topic, true), self.broker.queue_starts(topic));
             }
         }
-        for key in HOLDING_TOPICS.into_iter().filter_map(|name| queues.topic_key(name)).filter(|_| is_deciding) {
+        // A master never reports progress for a message that it has lost to corruption, so a slave would keep it forever.
+        let master = self.broker.replication.master.as_ref();
+        let may_have_pending = is_deciding && master.is_none_or(|master| self.run.limit > master.released_end);
+        for key in HOLDING_TOPICS.into_iter().filter_map(|name| queues.topic_key(name)).filter(|_| may_have_pending) {
             self.run.deferred.extend((0..queues.queue_count(key)).map(|id| ((key, id), 0)));
         }
         Ok(())

@@ -50,6 +50,7 @@ impl<S: Store> Broker<S> {
         master.tables_valid_at = None;
         self.history.record_sync(now.mono);
         master.synced_pos = master.sync_start_pos;
+        master.released_end = master.log_start;
         master.next_sync_at = now.mono.plus_ms(SYNC_INTERVAL_MS);
         for (table, bytes) in core::mem::take(&mut master.tables) {
             // Keep the local table if the master's is missing or cannot be decoded.
