@@ -4,6 +4,9 @@
 //! copies the local retention has deleted. So the lane first looks for an *anchor*: a record that a lane of its mapping
 //! has passed, along with all earlier records of that queue. A renamed queue has the anchor at the same offset. A
 //! migrated queue has a copy of it, at the same distance from the first copy unless other messages lie between them.
+//!
+//! Invariant: a lane skips to a migrated anchor only after it has read the records before it. The distance alone is no
+//! proof, because another writer's message can take the place of one that the migration left out.
 
 use skylark_core::prelude::*;
 use skylark_core::time::Instant;
@@ -29,6 +32,30 @@ pub struct RelocationSearch {
     writer: Option<(u64, u64)>,
     /// In ascending order of their offsets. The list is empty while the search reads from the start of the queue.
     probes: Vec<Probe>,
+    /// The offset below which `writer` has written every record that the lane would skip.
+    verified_end: u64,
+    /// Whether the search is reading the records from `verified_end` to its last probe.
+    is_verifying: bool,
+}
+
+impl RelocationSearch {
+    /// Moves `verified_end` past the records of `writer`. Returns the offset to read next, until the last probe is decided.
+    fn verify(&mut self, mut records: &[u8], topic: &str) -> Option<u64> {
+        let start = self.verified_end;
+        while let Some(source) = SourceRecord::first(records, None)
+            && source.original(topic).map(|(lane, position)| (lane, position.run)) == self.writer
+        {
+            self.verified_end = source.offset + 1;
+            records = &records[source.record.size()..];
+        }
+        if self.verified_end == start || !records.is_empty() {
+            for probe in &mut self.probes {
+                probe.is_for_copy &= probe.offset <= self.verified_end;
+            }
+        }
+        self.is_verifying = self.probes.last().is_some_and(|last| last.is_for_copy && self.verified_end < last.offset);
+        self.is_verifying.then_some(self.verified_end)
+    }
 }
 
 /// An offset that may have an anchor.
@@ -51,14 +78,24 @@ impl Lane {
             self.phase = Phase::Loading(at);
         } else if anchors.iter().any(|(broker, _)| has_new_run || cx.sources[self.names.index].is_gone(broker)) {
             let offset = if has_new_run { 0 } else { at.offset };
-            self.probe(cx, RelocationSearch { at, anchors, offset, writer: None, probes: Vec::new() });
+            let search = RelocationSearch {
+                at,
+                anchors,
+                offset,
+                writer: None,
+                probes: Vec::new(),
+                verified_end: at.offset,
+                is_verifying: false,
+            };
+            self.probe(cx, search);
         } else {
             self.start_copying(at.offset, at.run);
         }
     }
 
     pub(super) fn probe(&mut self, cx: &mut Context, search: RelocationSearch) {
-        let count = if search.writer.is_some() && search.probes.is_empty() { 256 } else { 1 };
+        let is_scanning = search.writer.is_some() && search.probes.is_empty();
+        let count = if is_scanning || search.is_verifying { 256 } else { 1 };
         self.awaited = self.peek(cx, search.offset, count);
         self.phase = Phase::Relocating(search);
     }
@@ -77,21 +114,29 @@ impl Lane {
         let original = first.and_then(|first| first.original(topic));
         let mut next = None;
         let mut has_anchor = false;
-        if let Some(Probe { anchor, broker, is_for_copy, .. }) = search.probes.pop() {
+        if search.is_verifying {
+            next = search.verify(records, topic);
+        } else if let Some(probe) = search.probes.pop() {
+            let Probe { anchor, ref broker, is_for_copy, .. } = probe;
             let is_renamed = first.is_some_and(|first| first.position(anchor.run) == anchor);
             let is_migrated = original.filter(|_| is_for_copy).is_some_and(|(lane, position)| {
                 search.writer == Some((lane, position.run)) && Position { run: anchor.run, ..position } == anchor
             });
-            if let Some(first) = first.filter(|_| is_renamed || is_migrated) {
-                if self.inherit_target(cx, &broker) {
+            search.verified_end = search.verified_end.max(pulled.start);
+            if is_migrated && !is_renamed && search.verified_end < probe.offset {
+                search.probes.push(probe);
+                search.is_verifying = true;
+                next = Some(search.verified_end);
+            } else if let Some(first) = first.filter(|_| is_renamed || is_migrated) {
+                if self.inherit_target(cx, broker) {
                     self.restart(Instant(0));
                     return Ok(());
                 }
                 self.skip_to(cx, &mut search, &first);
                 search.probes.clear();
                 has_anchor = true;
-                if is_renamed && cx.sources[names.index].is_gone(&broker) {
-                    cx.cluster_mut(names.side).routes.record_rename(&broker, &self.queue.broker);
+                if is_renamed && cx.sources[names.index].is_gone(broker) {
+                    cx.cluster_mut(names.side).routes.record_rename(broker, &self.queue.broker);
                 }
             }
         } else {

@@ -136,6 +136,31 @@ fn a_moved_center_repeats_nothing_whatever_its_names_and_queues() {
 }
 
 #[test]
+fn a_message_that_takes_the_place_of_a_migrations_dead_letter_is_copied() {
+    let mut h = Harness::new();
+    let [edge, old] = ["edge", "c"].map(|name| h.site(|config| config.name = name.into()));
+    let new = h.site(|config| {
+        config.name = "c".into();
+        config.max_message_size = 1024;
+    });
+    h.produce(old.broker, 0..2);
+    h.produce_sized(old.broker, ("T", 0), 2..3, 2048);
+    let mover = h.start(BridgeConfig { standalone: true, ..config("move", (new, old), "", "T") });
+    h.sync(10_000);
+    h.produce(new.broker, 5..6);
+    h.produce(old.broker, 3..5);
+    h.sync(10_000);
+    h.kill(mover);
+    assert_eq!(h.numbers(new.broker), [0, 1, 5, 3, 4]);
+    for center in [old, new] {
+        let bridge = h.start(config("shop", (edge, center), "", "T"));
+        h.sync(10_000);
+        h.kill(bridge);
+    }
+    assert_eq!(h.numbers(edge.broker), numbers(0..6));
+}
+
+#[test]
 fn a_moved_center_gets_no_message_again_that_had_expired_at_the_old_one() {
     let mut h = Harness::new();
     let [edge, old, new] = ["edge", "c", "c"].map(|name| h.site(|config| config.name = name.into()));
