@@ -64,12 +64,16 @@ fn safest_settings_prevail_at_adoption_and_then_only_a_command_changes_them() {
     operator.run("config set fileReservedTime=100 flushDiskType=ASYNC_FLUSH");
     assert!(b.stop().success());
     let b = cluster.start_broker("b", "fileReservedTime=1");
-    let _c = cluster.start_broker("c", "fileReservedTime=2000");
+    let c = cluster.start_broker("c", "fileReservedTime=2000\nflushDiskType=SYNC_FLUSH");
     operator.settled(4);
     await_setting(&operator, "fileReservedTime", "100", 3);
     await_setting(&operator, "flushDiskType", "ASYNC_FLUSH", 3);
     let status = wait_for_status(&operator.0, "", 0, &[]).to_string();
     assert!(status.contains(&format!("{} is configured with fileReservedTime=1,", b.broker)), "{status}");
+    // A default counts only where the configuration states it.
+    let names_flush =
+        |at: &Server| status.contains(&format!("{} is configured with flushDiskType=SYNC_FLUSH", at.broker));
+    assert!(names_flush(&c) && !names_flush(&b), "{status}");
 
     // Apache's tools address one broker.
     operator.run(&format!("admin updateBrokerConfig -b {} -k fileReservedTime -v 200", b.broker));

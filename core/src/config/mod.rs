@@ -198,6 +198,8 @@ pub struct BrokerConfig {
     pub raft: RaftConfig,
     /// The hosts of `skylark up --peers`, from which the driver derives other settings. Setting: `peers`.
     pub peers: String,
+    /// The keys of the settings that the user has set at startup, even to their defaults.
+    pub explicit_keys: Vec<&'static str>,
     /// Store directory, used by the driver. Apache RocketMQ setting: `storePathRootDir`. Default: `./data`.
     pub store_dir: String,
     /// The plug-in with which Apache's broker ran the store. It only causes warnings. Apache RocketMQ setting:
@@ -403,6 +405,7 @@ impl Default for BrokerConfig {
             store_dir: "./data".into(),
             store_plugin: String::new(),
             segment_size: None,
+            explicit_keys: Vec::new(),
             flush: FlushMode::Sync,
             auto_create_topic: true,
             default_topic_queues: 8,

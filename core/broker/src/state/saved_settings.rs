@@ -84,11 +84,10 @@ impl RuntimeSettings {
 
     /// Returns the shared settings that the configuration sets to another value than the cluster's, as `key=value`.
     pub fn overruled(&self, config: &BrokerConfig) -> Vec<String> {
-        let defaults = BrokerConfig::default();
         let overruled = |setting: &Setting<BrokerConfig>| {
             let value = (setting.get)(&self.startup);
-            (value != (setting.get)(config) && value != (setting.get)(&defaults))
-                .then(|| format!("{}={value}", setting.key))
+            let is_explicit = self.startup.explicit_keys.contains(&setting.key);
+            (is_explicit && value != (setting.get)(config)).then(|| format!("{}={value}", setting.key))
         };
         SHARED_SETTINGS.into_iter().filter_map(live_setting).filter_map(overruled).collect()
     }

@@ -246,7 +246,10 @@ impl<T: Schema> SettingsArgs<T> {
                 return;
             }
             let applied = match T::SETTINGS.get(index) {
-                Some(setting) => apply(setting, &mut config, value),
+                Some(setting) => {
+                    T::mark_explicit(&mut config, setting.key);
+                    apply(setting, &mut config, value)
+                }
                 None => apply(&T::BRIDGE[index - T::SETTINGS.len()], &mut bridge, value),
             };
             match applied {

@@ -30,6 +30,9 @@ pub(crate) trait Schema: Clone + fmt::Debug + Send + Sync + 'static {
     /// Returns the default configuration.
     fn defaults() -> Self::Config;
 
+    /// Records that a file, a variable or a flag has set `key`.
+    fn mark_explicit(_config: &mut Self::Config, _key: &'static str) {}
+
     /// Returns the keys of all settings, each with whether its value is a secret.
     fn keys() -> impl Iterator<Item = (&'static str, bool)> {
         let bridge = Self::BRIDGE.iter().map(|setting| (setting.key, setting.secret));
@@ -60,6 +63,10 @@ impl Schema for BrokerSchema {
         let namesrvs = skylark_tools::args::cluster::parse_namesrvs(&namesrv).unwrap_or_else(|_| vec![namesrv]);
         BrokerConfig { namesrvs, ..BrokerConfig::default() }
     }
+
+    fn mark_explicit(config: &mut BrokerConfig, key: &'static str) {
+        config.explicit_keys.push(key);
+    }
 }
 
 /// The settings of `skylark up`, whose broker uses the NameServer in the same process.
@@ -78,6 +85,10 @@ impl Schema for UpSchema {
 
     fn defaults() -> BrokerConfig {
         BrokerConfig::default()
+    }
+
+    fn mark_explicit(config: &mut BrokerConfig, key: &'static str) {
+        config.explicit_keys.push(key);
     }
 }
 
