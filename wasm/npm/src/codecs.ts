@@ -16,9 +16,9 @@ let glue: typeof Glue | undefined;
 /** The reason that the last attempt to load the module failed. */
 let loadError: unknown;
 
-/** Returns the codec of a body, given the client module's reason for not decoding it. */
+/** Returns the codec of a body that the client module has not decoded. For such a body, the module passes only that name. */
 export function codecOf(bodyError: string): Codec | undefined {
-  return /\b(?:LZ4|ZSTD)\b/.exec(bodyError)?.[0] as Codec | undefined;
+  return bodyError === "LZ4" || bodyError === "ZSTD" ? bodyError : undefined;
 }
 
 /** Returns the `reason` of a `BodyError` for a body that `decompress` has just failed to decode. */

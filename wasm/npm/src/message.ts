@@ -242,8 +242,7 @@ export class ReceivedMessage implements Delivery {
   #decompress(): string | undefined {
     if (this.#trouble === undefined) return undefined;
     const codec = codecOf(this.#trouble);
-    // The client module suggests a setting that only the Rust client has.
-    if (codec === undefined) return this.#trouble.replace(/raise the client's .*/, "send smaller messages");
+    if (codec === undefined) return this.#trouble;
     const body = decompress(codec, this.#buffer.subarray(this.#from, this.#from + this.#length));
     if (typeof body === "string") return body;
     [this.#buffer, this.#from, this.#length, this.#trouble] = [body, 0, body.length, undefined];

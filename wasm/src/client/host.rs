@@ -7,7 +7,9 @@ use std::slice;
 use std::sync::Arc;
 
 use js_sys::Array;
-use skylark_client_core::{AdminResponse, ConsumerId, Envelope, Event, MessageQueue, Received, SendResult};
+use skylark_client_core::{
+    AdminResponse, BodyErrorKind, ConsumerId, Envelope, Event, MessageQueue, Received, SendResult,
+};
 use wasm_bindgen::prelude::*;
 
 use super::queue_ids::QueueIds;
@@ -184,7 +186,7 @@ impl JsHost {
                 writer.text(topic);
                 writer.text(&format_address(born_host));
                 writer.text(&format_address(store_host));
-                writer.text(&body_error.as_ref().map_or_default(ToString::to_string));
+                writer.text(&body_error.map_or_default(describe_body));
             }
             let times = message.reconsume_times;
             let start = body_range.start;
@@ -268,6 +270,16 @@ impl JsHost {
             Event::Closed => host.closed(),
             _ => {}
         }
+    }
+}
+
+/// Returns the name of the codec with which JavaScript must decompress a body, or else why the body is unreadable.
+fn describe_body(error: BodyErrorKind) -> String {
+    match error {
+        BodyErrorKind::Lz4 => "LZ4".into(),
+        BodyErrorKind::Zstd => "ZSTD".into(),
+        BodyErrorKind::TooLarge { max } => format!("the decompressed body exceeds {max} bytes; send smaller messages"),
+        _ => error.to_string(),
     }
 }
 
