@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::vec::Drain;
 
 use skylark_core::ids::{ConnAddrs, ConnId, LinkId};
 use skylark_core::machine::Machine;
@@ -106,7 +107,11 @@ where
     shared.with(|state, now| state.machine.handle_linked(now, link, conn, addrs));
     let on_drain = || shared.with(|state, now| state.machine.handle_transfer(now, conn));
     // A lone send is written at once.
-    write_all(write, frames, on_drain, || shared.inspect(|state| state.sends.len() > 1)).await;
+    let expects_more = || shared.inspect(|state| state.sends.len() > 1);
+    let recycle = |written: Drain<'_, Vec<u8>>| {
+        shared.inspect(|state| written.for_each(|frame| state.machine.recycle_frame(frame)));
+    };
+    write_all(write, frames, on_drain, expects_more, recycle).await;
     // The connection is closed, so stop the reader task if it is still running.
     reader.abort();
 }

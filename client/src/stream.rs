@@ -5,6 +5,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::task::Poll;
+use std::vec::Drain;
 
 use skylark_core::ids::ConnId;
 use skylark_core::machine::{Machine, NoSlice};
@@ -22,11 +23,13 @@ const READ_BYTES: usize = 16 << 10;
 
 /// Writes `frames` until their sender is dropped, then shuts the socket down. Calls `on_drain` when bytes that had to
 /// wait are accepted. If `expects_more` returns `true`, a write waits for the frames of the tasks that are ready to run.
+/// `on_written` can take the frames of each write.
 pub async fn write_all(
     mut socket: impl AsyncWrite + Unpin,
     mut frames: mpsc::UnboundedReceiver<Vec<u8>>,
     on_drain: impl Fn(),
     expects_more: impl Fn() -> bool,
+    on_written: impl Fn(Drain<'_, Vec<u8>>),
 ) {
     let mut batch = Vec::with_capacity(MAX_WRITE_FRAMES);
     let mut bytes = Vec::new();
@@ -45,7 +48,7 @@ pub async fn write_all(
             }
             write_bytes(&mut socket, &bytes, &on_drain).await
         };
-        batch.clear();
+        on_written(batch.drain(..));
         if written.and(socket.flush().await).is_err() {
             // Discard the remaining frames. The reader task also sees the failure and reports the connection as closed.
             while frames.recv().await.is_some() {}
@@ -176,7 +179,7 @@ mod tests {
     async fn frames_of_tasks_that_are_ready_together_share_a_write() {
         let writes = Writes::default();
         let (queue, frames) = mpsc::unbounded_channel();
-        let writer = tokio::spawn(write_all(writes.clone(), frames, || (), || true));
+        let writer = tokio::spawn(write_all(writes.clone(), frames, || (), || true, |_| ()));
         tokio::spawn(async move {
             for queue in vec![queue; 20] {
                 tokio::spawn(async move { queue.send(vec![0]) });

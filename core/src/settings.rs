@@ -14,7 +14,7 @@ use core::ops::RangeInclusive;
 use crate::prelude::*;
 use crate::sorted::sort;
 use crate::wire::codes::Code;
-use crate::wire::names::is_name_char;
+use crate::wire::names::has_only_name_chars;
 use crate::wire::reply::Refusal;
 
 /// One setting of the configuration type `C`.
@@ -392,7 +392,7 @@ pub fn to_properties<C>(settings: &[Setting<C>], config: &C) -> Vec<u8> {
 
 /// Parses a broker or cluster name, which must also be a valid topic name (SEC-3).
 pub fn name(text: &str) -> Result<String, String> {
-    let valid = (1..=127).contains(&text.len()) && text.chars().all(is_name_char);
+    let valid = (1..=127).contains(&text.len()) && has_only_name_chars(text);
     valid
         .then(|| text.into())
         .ok_or_else(|| "a name of 1 to 127 characters from a-z, A-Z, 0-9, %, |, - and _, such as broker-a".into())

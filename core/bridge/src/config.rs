@@ -8,7 +8,7 @@ use skylark_core::prelude::*;
 use skylark_core::settings::parse_duration;
 use skylark_core::wire::body::bridge::{MAX_NAME, MAX_TOPICS, is_valid_name};
 use skylark_core::wire::light::{self, LiteTopic, MAX_LITE_NAME};
-use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, BROKER_ONLY, is_name_char};
+use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, BROKER_ONLY, has_only_name_chars};
 use skylark_core::wire::sign::Credentials;
 
 use crate::event::SourceQueue;
@@ -272,7 +272,7 @@ impl TopicName {
     }
 
     fn validate(&self) -> Result<(), ConfigError> {
-        let remedy = if !(1..=MAX_TOPIC).contains(&self.topic.len()) || !self.topic.chars().all(is_name_char) {
+        let remedy = if !(1..=MAX_TOPIC).contains(&self.topic.len()) || !has_only_name_chars(&self.topic) {
             format!("use 1 to {MAX_TOPIC} characters from A-Z, a-z, 0-9, %, -, _ and |; wildcards are not supported")
         } else if self.lite.as_ref().is_some_and(|lite| !light::is_valid_lite_name(lite)) {
             format!("after the slash, use 1 to {MAX_LITE_NAME} characters from A-Z, a-z, 0-9, - and _")

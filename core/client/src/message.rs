@@ -13,7 +13,7 @@ use skylark_core::record::{properties, sys_flag};
 use skylark_core::time::Unix;
 use skylark_core::wire::light::{is_light, is_valid_lite_name};
 pub(super) use skylark_core::wire::names::RETRY_PREFIX;
-use skylark_core::wire::names::{BROKER_ONLY, is_name_char};
+use skylark_core::wire::names::{BROKER_ONLY, has_only_name_chars, is_name_char};
 
 use super::error::{ClientError, ErrorKind};
 
@@ -405,7 +405,8 @@ fn check_name(kind: &str, name: &str, max: usize) -> Result<(), ClientError> {
             "the {kind} '{name}' is longer than {max} characters; use a shorter name"
         )));
     }
-    if let Some(c) = name.chars().find(|c| !is_name_char(*c)) {
+    if !has_only_name_chars(name) {
+        let c = name.chars().find(|c| !is_name_char(*c)).unwrap_or_default();
         return Err(ClientError::usage(format!(
             "the {kind} '{name}' contains '{c}'; only letters, digits, '%', '|', '-' and '_' are allowed"
         )));
@@ -470,7 +471,7 @@ pub(super) fn check_message(message: &OutgoingMessage, max_size: usize) -> Resul
     }
     let texts = message.properties.iter().flat_map(|(name, value)| [name, value]);
     for text in texts.chain(&message.tag).chain(&message.keys) {
-        if text.contains(['\u{1}', '\u{2}']) {
+        if text.bytes().any(|byte| matches!(byte, 1 | 2)) {
             return Err(ClientError::usage(format!(
                 "'{text}' contains U+0001 or U+0002, which are reserved as property separators"
             )));

@@ -2,7 +2,7 @@
 
 use skylark_core::prelude::*;
 use skylark_core::wire::light::{MAX_LITE_NAME, is_valid_lite_name};
-use skylark_core::wire::names::is_name_char;
+use skylark_core::wire::names::has_only_name_chars;
 
 use crate::proto::{Resource, name_of};
 use crate::{Code, Status};
@@ -37,7 +37,7 @@ pub fn lite_topic(name: &str) -> Result<(), Status> {
 }
 
 fn check_name<'a>(name: &'a str, kind: &str, max: usize, code: Code) -> Result<&'a str, Status> {
-    if (1..=max).contains(&name.len()) && name.chars().all(is_name_char) {
+    if (1..=max).contains(&name.len()) && has_only_name_chars(name) {
         return Ok(name);
     }
     let shown = name[..name.floor_char_boundary(max)].escape_debug();

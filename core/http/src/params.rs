@@ -19,7 +19,7 @@ use skylark_core::record::reserved::is_reserved_property;
 use skylark_core::record::{MAX_TOPIC, java_hash};
 use skylark_core::time::Unix;
 use skylark_core::wire::light::{self, LiteTopic, MAX_LITE_NAME};
-use skylark_core::wire::names::is_name_char;
+use skylark_core::wire::names::has_only_name_chars;
 
 use crate::error::ApiError;
 use crate::work::WorkParams;
@@ -216,7 +216,7 @@ fn parse_path(names: &str) -> Result<Target, ApiError> {
             "a topic name cannot start with %LMQ%; use /topics/TOPIC/LITE for a lite topic",
         ));
     }
-    if !(1..=MAX_TOPIC).contains(&topic.len()) || !topic.chars().all(is_name_char) {
+    if !(1..=MAX_TOPIC).contains(&topic.len()) || !has_only_name_chars(&topic) {
         return Err(ApiError::bad_request(format!(
             "invalid topic name: use 1 to {MAX_TOPIC} letters, digits, '-', '_', '|' and '%' (encoded as %25)"
         )));

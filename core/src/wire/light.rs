@@ -6,7 +6,7 @@
 
 use alloc::borrow::Cow;
 
-use super::names::is_name_char;
+use super::names::has_only_name_chars;
 use crate::prelude::*;
 
 /// The prefix of every light queue's name.
@@ -30,7 +30,7 @@ impl<'a> LiteTopic<'a> {
     /// Parses the name of a light queue. Returns `None` unless it has the form `%LMQ%$parent$name` with valid parts.
     pub fn from_queue(queue: &'a str) -> Option<Self> {
         let (parent, name) = queue.strip_prefix(PREFIX)?.strip_prefix('$')?.split_once('$')?;
-        let is_valid_parent = !parent.is_empty() && parent.chars().all(is_name_char);
+        let is_valid_parent = !parent.is_empty() && has_only_name_chars(parent);
         (is_valid_parent && is_valid_lite_name(name) && queue.len() <= MAX_NAME).then_some(Self { parent, name })
     }
 

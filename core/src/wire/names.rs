@@ -5,8 +5,25 @@ use crate::prelude::*;
 /// Returns whether `c` is allowed in the name of a topic, group, broker or cluster. This is RocketMQ's character set,
 /// which makes every name usable as a directory name.
 pub fn is_name_char(c: char) -> bool {
-    c.is_ascii_alphanumeric() || matches!(c, '%' | '|' | '-' | '_')
+    NAME_BYTES.get(c as usize).is_some_and(|is_allowed| *is_allowed)
 }
+
+/// Returns whether [`is_name_char`] accepts every character of `name`.
+pub fn has_only_name_chars(name: &str) -> bool {
+    name.bytes().all(|byte| NAME_BYTES[usize::from(byte)])
+}
+
+/// Whether each byte is allowed in a name. Every send checks its topic, and a lookup is several times as fast as the
+/// comparisons.
+static NAME_BYTES: [bool; 256] = {
+    let mut table = [false; 256];
+    let mut byte = 0_u8;
+    while byte.is_ascii() {
+        table[byte as usize] = byte.is_ascii_alphanumeric() || matches!(byte, b'%' | b'|' | b'-' | b'_');
+        byte += 1;
+    }
+    table
+};
 
 /// Prefix of a consumer group's retry topics.
 pub const RETRY_PREFIX: &str = "%RETRY%";

@@ -39,14 +39,14 @@ pub use skylark_core::backend::{
 };
 use skylark_core::ids::LogPos;
 use skylark_core::prelude::*;
-use skylark_core::wire::names::is_name_char;
+use skylark_core::wire::names::has_only_name_chars;
 
 pub use saved_tables::SavedTables;
 
 /// Returns whether `name` is a valid RocketMQ topic name, and therefore safe as a directory name: 1 to 255 characters
 /// from `%`, `|`, `_`, `-`, `a-z`, `A-Z` and `0-9` (SEC-3).
 pub fn is_valid_topic(name: &str) -> bool {
-    (1..=255).contains(&name.len()) && name.chars().all(is_name_char)
+    (1..=255).contains(&name.len()) && has_only_name_chars(name)
 }
 
 /// The synchronous interface of a storage backend: positional log reads and capacity checks.

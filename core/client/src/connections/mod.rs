@@ -31,6 +31,10 @@ use super::transfer::{Expiry, Progress, RequestTimeout};
 use super::{ClientConfig, Purpose};
 use crate::vec_map::{DequeMap, VecMap};
 
+/// The limits on the number and the capacity of the buffers that a client keeps for reuse.
+const MAX_SPARE_FRAMES: usize = 128;
+const MAX_SPARE_FRAME_BYTES: usize = 4096;
+
 /// Initial backoff after a failed dial, in ms. It doubles with each consecutive failure.
 const BACKOFF_MS: u64 = 500;
 /// Maximum backoff, in ms.
@@ -115,6 +119,8 @@ pub(super) struct Connections {
     credentials: Option<Credentials>,
     /// Whether send requests use binary headers.
     binary: bool,
+    /// Empty buffers of written frames, which later sends reuse.
+    spare_frames: Vec<Vec<u8>>,
     /// Why the client has no valid token, while it waits to call the provider again. No connection is dialed meanwhile.
     pub(super) token_error: Option<ClientError>,
     /// Whether new connections are waiting for the token provider.
@@ -181,12 +187,23 @@ impl Connections {
         };
         let mut frame = Vec::new();
         match request {
-            Some(request @ Request::Send(_)) if self.binary => encode::binary_request(request, id, oneway, &mut frame),
+            Some(request @ Request::Send(_)) if self.binary => {
+                frame = self.spare_frames.pop().unwrap_or_default();
+                encode::binary_request(request, id, oneway, &mut frame);
+            }
             Some(request) => frame = sign::request(request, id, oneway, self.credentials.as_ref()),
             None => {}
         }
         self.enqueue(now, timers, address, (id, frame), oneway, timeout_ms, purpose);
         id
+    }
+
+    /// Keeps the buffer of a written frame for a later send, unless it is large or there are enough.
+    pub(super) fn recycle_frame(&mut self, mut frame: Vec<u8>) {
+        if self.binary && frame.capacity() <= MAX_SPARE_FRAME_BYTES && self.spare_frames.len() < MAX_SPARE_FRAMES {
+            frame.clear();
+            self.spare_frames.push(frame);
+        }
     }
 
     /// Sends an encoded request to an address that has been dialed, or queues it until the connection opens.

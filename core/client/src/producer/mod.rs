@@ -305,6 +305,11 @@ impl Client {
         self.start_send(now, send, options)
     }
 
+    /// Takes back the buffer of a frame that the driver has written. A later send then needs no allocation for its frame.
+    pub fn recycle_frame(&mut self, frame: Vec<u8>) {
+        self.connections.recycle_frame(frame);
+    }
+
     /// Validates and encodes a single message. `key` replaces the generated message ID.
     fn prepare_send(
         &mut self,

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use skylark_core::wire::names::is_name_char;
+use skylark_core::wire::names::has_only_name_chars;
 use skylark_core::wire::receipt_handle::Handle;
 
 use crate::ApiError;
@@ -98,7 +98,7 @@ impl WorkParams {
     pub(crate) fn parse(topic: &str, path: &str, query: Vec<(String, String)>) -> Result<Self, ApiError> {
         let (group, action) = path.split_once('/').unwrap_or((path, ""));
         let group = decode_name(group);
-        if !(1..=MAX_GROUP).contains(&group.len()) || !group.chars().all(is_name_char) {
+        if !(1..=MAX_GROUP).contains(&group.len()) || !has_only_name_chars(&group) {
             return Err(ApiError::bad_request(format!(
                 "invalid group name: use 1 to {MAX_GROUP} letters, digits, '-', '_', '|' and '%' (encoded as %25)"
             )));

@@ -251,7 +251,7 @@ impl Shared {
         closed: oneshot::Receiver<()>,
     ) {
         let on_drain = || self.with(|state, now| state.machine.handle_transfer(now, conn));
-        let mut writing = pin!(write_all(write, frames, on_drain, || false));
+        let mut writing = pin!(write_all(write, frames, on_drain, || false, |_| ()));
         tokio::select! {
             () = &mut writing => return,
             _ = closed => {}

@@ -15,7 +15,7 @@ use skylark_core::wire::body::TopicConfigTable;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::light;
 use skylark_core::wire::names::DRAIN_TOPIC;
-use skylark_core::wire::names::{BROKER_ONLY, is_name_char};
+use skylark_core::wire::names::{BROKER_ONLY, has_only_name_chars};
 use skylark_core::wire::reply::Refusal;
 pub use skylark_core::wire::types::plain_config;
 use skylark_core::wire::types::{DataVersion, TopicConfig};
@@ -316,7 +316,7 @@ pub fn check_name(kind: &str, name: &str) -> Result<(), Refusal> {
 pub fn check_characters(kind: &str, name: &str) -> Result<(), Refusal> {
     let error = if name.is_empty() {
         format!("the {kind} name is empty")
-    } else if !name.chars().all(is_name_char) {
+    } else if !has_only_name_chars(name) {
         format!("invalid {kind} name [{}]: only A-Z, a-z, 0-9, %, -, _ and | are allowed", name.escape_debug())
     } else {
         return Ok(());
