@@ -188,6 +188,8 @@ struct BrokerModel {
     /// when that happens. So each commit by an orderly consumer saves the previous offset here, until the broker next
     /// reports that offset.
     maybe_overwritten: BTreeMap<(String, QueuePosition), Vec<Option<i64>>>,
+    /// The start offsets that a drain has sent to the broker. Each applies only if its group has no offset in that queue.
+    drain_starts: Offsets,
     /// The versions of the consumer offset table that may be on disk. There can be several, because a crash during a
     /// write leaves either the old or the new version.
     saved: Vec<Offsets>,

@@ -1,7 +1,8 @@
 //! Checks consumer offsets (DEL-4): commits, query responses, and the offsets that a restart may restore.
 
 use skylark_core::ids::Call;
-use skylark_core::wire::request::{PullMessage, Request, pull_flag};
+use skylark_core::wire::body::drain::{DrainStep, GroupPosition};
+use skylark_core::wire::request::{Admin, PullMessage, Request, pull_flag};
 
 use super::{CheckResult, OffsetRequest, Oracle, QueuePosition};
 use crate::workload::{DEFAULT_GROUP, group_name, topic_name};
@@ -104,6 +105,17 @@ impl Oracle {
         Ok(())
     }
 
+    /// Records the start offsets that a drain's request gives to groups.
+    pub fn on_command_request(&mut self, broker: usize, request: &Request<'_>) {
+        let Request::Admin(Admin::DrainStep { step }) = request else { return };
+        let step = DrainStep::decode(step.0).expect("a valid step");
+        for GroupPosition { group, topic, queue_id, offset } in step.offsets {
+            let Some(topic) = (0..self.topics).find(|n| topic_name(*n) == topic) else { continue };
+            let queue = QueuePosition { broker, topic, queue: queue_id as i32, offset: 0 };
+            self.broker(broker).drain_starts.insert((group, queue), offset as i64);
+        }
+    }
+
     /// Handles a request that the broker refused. If the request carried an offset commit, as a pull can, the oracle
     /// restores the previous offset in its model.
     pub fn on_request_refused(&mut self, node: usize, call: &Call) {
@@ -145,6 +157,9 @@ impl Oracle {
             current.into_iter().map(Some).chain(maybe_overwritten.iter().copied().flatten().map(Some)).collect();
         if current.is_none() || maybe_overwritten.contains(&None) {
             allowed.extend(restored.chain(broker.restored.is_empty().then_some(None)));
+        }
+        if allowed.contains(&None) {
+            allowed.extend(broker.drain_starts.get(&key).copied().map(Some));
         }
         // If a power failure truncated the queue, the broker clamps a committed offset to the new end of the queue, so
         // it may report a lower offset than the consumer committed.

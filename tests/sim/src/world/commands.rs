@@ -158,6 +158,7 @@ impl World {
             && let Some(Incoming::Request(call, request)) = session.get(0, &frame)
         {
             self.commands.calls.insert(id, call);
+            self.oracle.on_command_request(self.logical_broker(node).unwrap_or(node), &request);
             self.operate(node, id, request);
         }
     }
