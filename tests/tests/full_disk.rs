@@ -22,6 +22,21 @@ fn full_disk_with_async_flush() {
 }
 
 #[test]
+fn burst_right_after_the_start_stops_only_its_own_topic() {
+    let tmp = TempDir::new();
+    let Some(disk) = Disk::new(&tmp, 64 << 20) else { return };
+    let flags = ["--segment-size=1M", "--max-message-size=256K"];
+    let server = Server::run(&tmp, &mut Server::command(&disk.path().join("data"), &Options::sync().with(&flags)));
+    server.create_topic("ordres", 1);
+    server.create_topic("quiet", 1);
+    let mut conn = server.connect();
+    let mut send = |topic| conn.send(topic, 0, "", &vec![7; 20_000]).expect("a response");
+    let refusal = (0..4000).find_map(|_| send("ordres").err()).expect("a refusal");
+    assert!(refusal.remark.contains("no more space for topic [ordres]"), "{refusal:?}");
+    send("quiet").expect("space for other topics");
+}
+
+#[test]
 fn export_and_import_stay_below_the_disk_limit() {
     let tmp = TempDir::new();
     let Some(disk) = Disk::new(&tmp, 64 << 20) else { return };

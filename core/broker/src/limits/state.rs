@@ -37,7 +37,7 @@ pub struct LimitState {
 impl LimitState {
     /// Creates the state for a log of `size` bytes that starts at `start`.
     pub fn new(start: LogPos, size: u64, max_log_bytes: u64) -> Self {
-        // Without a size limit, the first measurement waits for the first scheduled run.
+        // `retention::measure` lowers this position once it knows the disk's size.
         let valid_until = if max_log_bytes > 0 { start.plus(max_log_bytes / 2) } else { LogPos(u64::MAX) };
         Self { initial_size: size, backlogs: Backlogs { valid_until, ..Backlogs::default() }, ..Self::default() }
     }

@@ -35,15 +35,17 @@ const PRECISION: u64 = 64;
 pub(super) const MIN_GROWTH_BYTES: u64 = 64 << 10;
 
 impl<S: Store> Broker<S> {
-    /// Starts a run that only measures, if a new master's store may have a large backlog. The first retention run is a
-    /// minute away, and sends could fill the store meanwhile.
+    /// Measures a new master's backlogs as soon as one may be large. The first scheduled retention run is a minute away, and
+    /// sends could fill the store meanwhile.
     pub(super) fn start_first_measurement(&mut self) {
         let Some(capacity) = self.backlog_capacities().into_iter().flatten().min() else { return };
         let is_large = self.log.size() + self.log.kept().disk_bytes() > capacity / LARGE_DIVISOR;
         if self.is_slave() || self.retention.run.is_some() || is_large && self.log.is_counting_sizes() {
             return;
         }
-        self.limits.backlogs.is_started = true;
+        let backlogs = &mut self.limits.backlogs;
+        backlogs.is_started = true;
+        backlogs.valid_until = backlogs.valid_until.min(self.log.end().plus(capacity / LARGE_DIVISOR));
         if is_large {
             let run = self.new_run(PlannedDeletion::NONE);
             self.replace_run(Some(Run { is_measuring: true, is_dry: true, ..run }.into()));
