@@ -52,9 +52,12 @@ impl<S: Store> Broker<S> {
         }
         let backlog = self.limits.backlogs.listed.get(topic);
         let Some(backlog) = backlog.filter(|backlog| self.has_claim(&backlog.claim)) else { return Ok(()) };
+        // A larger backlog has taken the space, and releasing this one would give up more than necessary.
+        let claimed = self.limits.backlogs.listed.values().filter(|other| self.has_claim(&other.claim));
+        let backlog = claimed.filter(|other| other.bytes > backlog.bytes).max_by_key(|it| it.bytes).unwrap_or(backlog);
         let reason = format!("the broker has no more space for topic [{topic}]: {}", self.describe_backlog(backlog));
         if !self.limits.backlogs.is_reported {
-            self.history.events.push(self.now.wall, EventKind::LogFull, &backlog.claim.group, topic);
+            self.history.events.push(self.now.wall, EventKind::LogFull, &backlog.claim.group, &backlog.claim.topic);
             self.out.push_back(Output::Event(ServerEvent::LogFull { reason: reason.clone() }));
         }
         self.limits.backlogs.is_reported = true;
@@ -109,7 +112,10 @@ impl<S: Store> Broker<S> {
         let Claim { group, topic, is_hold, is_history } = claim;
         // Without `--yes`, the command counts the messages that it excludes, and can be undone.
         let confirm = if self.is_in_recovery(topic) { " --yes" } else { "" };
-        let set_retention = format!("(`skylark topic update '{topic}' --retention 3d{confirm}`)");
+        // A topic that fills the store within its retention needs a limit on its size.
+        let has_retention = !is_history && self.tables.topics.get(topic).is_some_and(|it| it.policy.has_retention());
+        let limit = if has_retention { "--retention-size SIZE" } else { "--retention 3d" };
+        let set_retention = format!("(`skylark topic update '{topic}' {limit}{confirm}`)");
         if *is_history {
             return (format!("topic [{topic}] keeps its history"), format!("lower its retention {set_retention}"));
         }

@@ -227,6 +227,18 @@ fn a_backlog_is_listed_early_and_stops_only_its_own_topic_until_it_is_released()
 }
 
 #[test]
+fn a_refusal_names_the_largest_backlog() {
+    let mut world = World::new(BrokerConfig { max_log_bytes: 16 << 20, ..BrokerConfig::default() });
+    for (group, topic) in [("abandoned", "large"), ("workers", "jobs")] {
+        world.send_large(topic, 1);
+        world.commit_for(group, queue(topic), 0);
+    }
+    world.fill("large");
+    let (_, remark) = world.fill("jobs");
+    assert!(remark.contains("for topic [jobs]") && remark.contains("unsubscribe 'abandoned'"), "{remark}");
+}
+
+#[test]
 fn a_mistyped_topic_is_listed_after_an_hour_and_an_abandoned_group_after_two_days() {
     let mut world = World::plain();
     world.send_with("ordres", "a", &[]);
