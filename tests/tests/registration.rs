@@ -26,10 +26,15 @@ fn silent_broker_loses_its_name_and_a_live_one_keeps_it() {
     wait_for("the moved broker to register", TIMEOUT, || is_registered(namesrv, &moved).then_some(()));
 
     // With the retry backoff, the seventh attempt comes after the NameServer's probe has timed out.
-    let _duplicate = start_broker("duplicate");
+    let duplicate = start_broker("duplicate");
     let refusal = format!("is already registered at {}", moved.broker);
     wait_for("seven refusals", TIMEOUT, || (namesrv.stderr().matches(&refusal).count() >= 7).then_some(()));
     assert!(is_registered(namesrv, &moved));
+    // No consumer would find a message on the broker without a route.
+    let send = |broker: &Server| broker.connect().send("orders", 0, "", b"x").expect("a response");
+    assert!(send(&moved).is_ok());
+    let refusal = format!("{:?}", send(&duplicate).expect_err("a refusal"));
+    assert!(refusal.contains("another broker has this broker's name"), "{refusal}");
 }
 
 #[test]

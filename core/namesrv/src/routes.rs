@@ -11,6 +11,7 @@ use skylark_core::wire::body::placement::{
 };
 use skylark_core::wire::body::{BrokerData, ClusterInfo, QueueData, TopicRoute};
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::types::{DataVersion, RegisterBroker, TopicConfig};
 
@@ -254,7 +255,7 @@ impl Routes {
              gone, a retry succeeds in a few seconds. Otherwise give one of the brokers a different name (--name or \
              brokerName), because names must be unique across clusters"
         );
-        Err(Refusal::new(Code::SYSTEM_ERROR, reason))
+        Err(Refusal::new(Code::SYSTEM_ERROR, reason).with_reason(Reason::NameTaken))
     }
 
     /// Returns the address of the broker that is registered with this name and ID.

@@ -68,6 +68,8 @@ crate::named_enum! {
         NoRaftLeader = "no_raft_leader",
         /// A broker has its own topics, users or catalog, and has not joined the cluster's catalog.
         MustJoin = "must_join",
+        /// Another running broker has the name and ID with which a broker registers.
+        NameTaken = "name_taken",
         /// A drain's target has no space for the transferred messages.
         TransferPaused = "transfer_paused",
         /// A front door or a relay knows no broker with the requested address.
@@ -114,6 +116,7 @@ const PHRASES: &[(&str, Reason)] = &[
     ("push reply message", Reason::RequesterGone),
     ("no Raft leader", Reason::NoRaftLeader),
     ("catalog join", Reason::MustJoin),
+    ("duplicate broker name", Reason::NameTaken),
     ("the transfer is paused", Reason::TransferPaused),
     ("no broker with that address is registered", Reason::NotRegistered),
     ("UnknownIssuer", Reason::UntrustedCertificate),

@@ -47,9 +47,15 @@ fn bridge_send<'a>(send: &SendMessage<'a>) -> Option<BridgeSend<'a>> {
 }
 
 impl<S: Store> Broker<S> {
-    /// Like [`Self::check_writable`], but names the claim that has filled the disk, and accepts a hold's dead letters.
+    /// Like [`Self::check_writable`], for a client's send. Names the claim that has filled the disk, and accepts a hold's dead
+    /// letters.
     #[inline]
     pub(crate) fn check_writable_for(&mut self, send: &SendMessage<'_>) -> Result<(), PutError> {
+        // No consumer would find the message. A Raft group needs no such check, because it has one leader.
+        if self.links.is_name_taken && !self.is_raft_node() && !self.is_slave() {
+            let reason = "another broker has this broker's name; send to that one, and if it was promoted, make this one its slave";
+            return Err(unavailable(reason).into());
+        }
         if self.log.disk_full_state().is_none() || !self.has_holds() && self.limits.blocker.is_none() {
             return self.check_writable();
         }

@@ -6,6 +6,7 @@ use skylark_core::output::{Output, ServerEvent};
 use skylark_core::prelude::*;
 use skylark_core::time::{Instant, Now};
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::response::Response;
 use skylark_store::light::seek::LightLoad;
@@ -42,6 +43,7 @@ impl<S: Store> Broker<S> {
             let first = namesrv.registered_version.is_none();
             namesrv.on_registered(version);
             let event = first.then(|| ServerEvent::Registered { namesrv: namesrv.name.clone() });
+            self.links.is_name_taken = false;
             self.mark_ordered_topics(now, response.body);
             self.set_master_address(now, response);
             event
@@ -49,7 +51,10 @@ impl<S: Store> Broker<S> {
             // Back off as after a lost connection, because an immediate retry would be refused too.
             namesrv.disconnect(now.mono);
             self.out.push_back(Output::Close { conn });
-            Some(ServerEvent::RegisterFailed { namesrv: namesrv.name.clone(), reason: response.remark.into() })
+            let event = ServerEvent::RegisterFailed { namesrv: namesrv.name.clone(), reason: response.remark.into() };
+            let is_routed = self.links.namesrvs.iter().any(|other| other.registered_version.is_some());
+            self.links.is_name_taken |= !is_routed && response.reason() == Some(Reason::NameTaken);
+            Some(event)
         };
         self.out.extend(event.map(Output::Event));
         self.drive_catalog();

@@ -107,6 +107,8 @@ pub struct NamesrvLinks {
     pub waiters: VecDeque<TopicWaiter>,
     /// The topics whose consumers must refresh their routes, each with the version that the NameServers need first.
     pub outdated_routes: OrdMap<String, i64>,
+    /// Whether a NameServer routes this broker's name to another broker, and none has accepted this one since.
+    pub is_name_taken: bool,
     last_request_id: i32,
 }
 
@@ -114,7 +116,13 @@ impl NamesrvLinks {
     /// Creates one disconnected link per NameServer address.
     pub fn new(names: &[String], now: Now) -> Self {
         let namesrvs = names.iter().map(|name| NamesrvLink::new(name.clone(), now)).collect();
-        Self { namesrvs, waiters: VecDeque::new(), outdated_routes: OrdMap::new(), last_request_id: 0 }
+        Self {
+            namesrvs,
+            waiters: VecDeque::new(),
+            outdated_routes: OrdMap::new(),
+            is_name_taken: false,
+            last_request_id: 0,
+        }
     }
 
     /// Makes a registration of all topics due, for a change that an incremental one cannot express.
