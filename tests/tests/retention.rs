@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use skylark_tests::{Cluster, Connection, Record, Server, code, parse_records, wait_for};
 
+use crate::catalog::Operator;
+
 const TIMEOUT: Duration = Duration::from_mins(1);
 const SMALL_LOG: &str = "maxLogBytes=4M\nmappedFileSizeCommitLog=1M\nmaxMessageSize=65536\n";
 const RETENTION: &str = "+reserve.time=2147483647";
@@ -32,7 +34,37 @@ fn slave_that_joins_late_serves_kept_messages_after_its_promotion() {
     master.kill();
     assert!(slave.stop().success());
 
-    // The master could have acknowledged sends alone, so the promotion needs a confirmation.
+    let mut promoted = promote_slave(&cluster);
+    let mut conn = promoted.connect();
+    expected.extend(send_audit(&mut conn));
+    replace_log(&mut conn);
+    assert_eq!(conn.pull_all("audit", 0, 0), expected);
+    assert_eq!(conn.query_by_key("audit", "audit-0"), expected[..1]);
+    promoted.assert_healthy();
+}
+
+#[test]
+fn promotion_of_a_stale_slave_reports_itself_as_the_cause_of_the_loss() {
+    let cluster = Cluster::builder().settings(SMALL_LOG).start_namesrv();
+    let master = cluster.start_broker("master", "brokerName=a\nhaSlaves=127.0.0.1");
+    let slave = cluster.start_broker("slave", "brokerName=a\nbrokerRole=SLAVE\nbrokerId=1");
+    let mut conn = master.connect();
+    conn.create_topic("audit", 1);
+    replace_log(&mut conn);
+    Operator(cluster.namesrv.namesrv.clone(), "--cluster DefaultCluster").settled(3);
+    wait_for_slave(&master, &slave);
+    assert!(slave.stop().success());
+    send_audit(&mut conn);
+    assert!(master.stop().success());
+
+    let promoted = promote_slave(&cluster);
+    let cause = "because this slave was promoted";
+    wait_for("the report", TIMEOUT, || promoted.stderr().contains(cause).then_some(()));
+    assert!(!promoted.stderr().contains("different store"));
+}
+
+/// Starts the store "slave" as the master. Its master could have acknowledged sends alone, so that needs a confirmation.
+fn promote_slave(cluster: &Cluster) -> Server {
     let mut unconfirmed = std::process::Command::new(skylark_tests::binary());
     unconfirmed
         .args(["broker", "--name=a", "--listen=127.0.0.1:0", "--attached", "--dir"])
@@ -40,13 +72,7 @@ fn slave_that_joins_late_serves_kept_messages_after_its_promotion() {
     unconfirmed.args(["--namesrv", &cluster.namesrv.namesrv]).stdin(std::process::Stdio::piped());
     let refusal = String::from_utf8(unconfirmed.output().expect("run the broker").stderr).expect("text");
     let (_, end) = refusal.split_once("pass --promote-at ").unwrap_or_else(|| panic!("not refused: {refusal}"));
-    let mut promoted = cluster.start_broker("slave", &format!("brokerName=a\npromoteAt={end}"));
-    let mut conn = promoted.connect();
-    expected.extend(send_audit(&mut conn));
-    replace_log(&mut conn);
-    assert_eq!(conn.pull_all("audit", 0, 0), expected);
-    assert_eq!(conn.query_by_key("audit", "audit-0"), expected[..1]);
-    promoted.assert_healthy();
+    cluster.start_broker("slave", &format!("brokerName=a\npromoteAt={end}"))
 }
 
 #[test]

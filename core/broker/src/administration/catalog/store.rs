@@ -147,7 +147,8 @@ impl<S: Store> CatalogContext<'_, S> {
             } else {
                 format!("physical offsets {}-{} of another store", mark.start, mark.end)
             };
-            let loss = Loss { ranges, is_minimum: Some(true), ..Loss::new(LossCause::Store, "", "") };
+            let cause = if self.config.promote_at == Some(end) { LossCause::Promotion } else { LossCause::Store };
+            let loss = Loss { ranges, is_minimum: Some(true), ..Loss::new(cause, "", "") };
             state.has_lost = true;
             state.loss = Some(loss);
             state.mark = None;
