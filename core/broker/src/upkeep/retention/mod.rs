@@ -9,12 +9,16 @@
 //! | An owed message (`limits::owed`) | It is copied too, or else limits the deletion (`owed`, `space`, `scan`) |
 //! | A durable lane | It is renewed first |
 //!
-//! A message is *owed* while a group has not finished it, or while its topic has had no reader. *History* is what a topic's
-//! own retention keeps beyond `fileReservedTime`. A *part* is a file of records that were copied out of deleted segments. A
-//! topic's *floor* is the position from which its records survive.
+//! A message is *owed* while a group has not finished it, or while its topic has had neither a group nor a broadcast reader.
+//! So are unresolved dead letters, and the messages of a lite topic without a group. A *hold* keeps a group's messages despite
+//! any retention. *History* is what a topic's own retention keeps beyond `fileReservedTime`. A *lane* records how far a bridge
+//! or an outbox has appended. A *part* is a file of records that were copied out of deleted segments. A topic's *floor* is the
+//! position from which its records survive.
 //!
-//! Above `diskMaxUsedSpaceRatio`, the log proposes its expired segments for deletion. Above `diskSpaceCleanForciblyRatio`, it
-//! proposes the oldest ones whatever their age. A run then goes through these steps, which `deletion` drives:
+//! The log measures the disk every `cleanResourceInterval`, and at once when space runs out. Its proposal is a
+//! [`PlannedDeletion`]. Above `diskMaxUsedSpaceRatio`, it proposes its expired segments for deletion. Above
+//! `diskSpaceCleanForciblyRatio`, it proposes the oldest ones whatever their age. A run then goes through these steps, which
+//! `deletion` drives:
 //! 1. `owed` finds the oldest owed message of each topic, and `plan` adds what each topic's retention keeps.
 //! 2. `space` decides which of the other records yield. Its header states their order.
 //! 3. `scan` stops the deletion at the first owed message that is not copied, unless a setting lets that message go.
@@ -22,13 +26,14 @@
 //! 5. If too little is free, `limits::admission` refuses sends until a consumer or an operator releases messages.
 //!
 //! Before that, `measure` sizes each topic's backlog, so that sends to a topic that would fill the store are refused first.
-//! `erasure` makes the segments of a quiet broker due. Claims have no state of their own, so they also apply on replicas
+//! `erasure` makes the segments of a quiet broker due. Claims follow from the saved tables, so they also apply on replicas
 //! and after a restart.
 //!
 //! Invariants (DUR-8, DUR-9, DUR-11):
 //! - An owed message is deleted only if its topic's retention or a setting asks for that.
 //! - History (DUR-13), a held message or a deferred one is deleted early only with `whenLogFull=dropOldest`.
-//! - A slave that is short of space may delete history, and any replica whose disk is completely full may delete anything.
+//! - A master's slave may delete history if it is short of space, and anything if its disk is completely full. The master
+//!   still has those messages, and a promotion reports their loss.
 //! - A run that precedes the need for space (`state::log::headroom`) overrides no group's claim.
 //! - The broker that decides to delete a claimed message reports the loss.
 //! - Nothing that ends a claim is refused at the limit: commits, a holding group's dead letters, and deliveries of
