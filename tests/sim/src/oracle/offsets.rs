@@ -1,8 +1,7 @@
 //! Checks consumer offsets (DEL-4): commits, query responses, and the offsets that a restart may restore.
 
 use skylark_core::ids::Call;
-use skylark_core::wire::body::drain::{DrainStep, GroupPosition};
-use skylark_core::wire::request::{Admin, PullMessage, Request, pull_flag};
+use skylark_core::wire::request::{PullMessage, Request, pull_flag};
 
 use super::{CheckResult, OffsetRequest, Oracle, QueuePosition};
 use crate::workload::{DEFAULT_GROUP, group_name, topic_name};
@@ -106,7 +105,11 @@ impl Oracle {
     }
 
     /// Records the start offsets that a drain's request gives to groups.
+    #[cfg(not(target_arch = "wasm32"))]
     pub fn on_command_request(&mut self, broker: usize, request: &Request<'_>) {
+        use skylark_core::wire::body::drain::{DrainStep, GroupPosition};
+        use skylark_core::wire::request::Admin;
+
         let Request::Admin(Admin::DrainStep { step }) = request else { return };
         let step = DrainStep::decode(step.0).expect("a valid step");
         for GroupPosition { group, topic, queue_id, offset } in step.offsets {
