@@ -6,7 +6,7 @@ use skylark_core::output::{Output, ServerEvent};
 use skylark_core::prelude::*;
 use skylark_core::record::TIMER_TOPIC;
 use skylark_core::wire::body::drain::DrainState;
-use skylark_core::wire::names::BRIDGE_GROUP_PREFIX;
+use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, RESEND_LOG};
 use skylark_core::wire::request::SendMessage;
 use skylark_store::Store;
 
@@ -47,14 +47,17 @@ fn bridge_send<'a>(send: &SendMessage<'a>) -> Option<BridgeSend<'a>> {
 }
 
 impl<S: Store> Broker<S> {
-    /// Like [`Self::check_writable`], for a client's send. Names the claim that has filled the disk, and accepts a hold's dead
-    /// letters.
+    /// Like [`Self::check_writable`], for a client's send, but names the claim that has filled the disk. A nearly full disk
+    /// accepts a hold's dead letters, and the entries that resolve dead letters.
     #[inline]
     pub(crate) fn check_writable_for(&mut self, send: &SendMessage<'_>) -> Result<(), PutError> {
         // No consumer would find the message. A Raft group needs no such check, because it has one leader.
         if self.links.is_name_taken && !self.is_raft_node() && !self.is_slave() {
             let reason = "another broker has this broker's name; send to that one, and if it was promoted, make this one its slave";
             return Err(unavailable(reason).into());
+        }
+        if self.log.disk_full_state().is_some() && send.topic == RESEND_LOG {
+            return self.check_accepts_writes();
         }
         if self.log.disk_full_state().is_none() || !self.has_holds() && self.limits.blocker.is_none() {
             return self.check_writable();
@@ -86,6 +89,10 @@ impl<S: Store> Broker<S> {
         }
         // A bridge commits a rejected message only after it has stored the dead letter.
         if self.is_dead_letter_of_hold(send) && self.check_reserved_space().is_ok() {
+            return Ok(());
+        }
+        // Only an entry of the resend log releases dead letters, which may have taken all of the reserved space.
+        if send.topic == RESEND_LOG && self.fits_reserved_space(2 * self.log.segment_size()) {
             return Ok(());
         }
         let bridge = bridge_send(send);
@@ -178,11 +185,15 @@ impl<S: Store> Broker<S> {
     /// Checks that the log may grow by a record that a bridge needs to make progress: a dead letter or a lane marker.
     /// These may exceed `maxLogBytes`, because the dead letters of one backlog can double the log.
     pub(crate) fn check_reserved_space(&self) -> Result<(), PutError> {
-        let cap = self.config.max_log_bytes;
-        if cap == 0 || self.log.size() < cap + cap.max(self.limits.initial_size) {
+        if self.fits_reserved_space(0) {
             return Ok(());
         }
         Err(unavailable(&self.describe_shortage(ExhaustedResource::Cap, self.limits.blocker.as_ref())).into())
+    }
+
+    fn fits_reserved_space(&self, extra_bytes: u64) -> bool {
+        let cap = self.config.max_log_bytes;
+        cap == 0 || self.log.size() < cap + cap.max(self.limits.initial_size) + extra_bytes
     }
 
     fn is_dead_letter_of_hold(&self, send: &SendMessage<'_>) -> bool {

@@ -188,6 +188,24 @@ fn resolved_dead_letters_expire() {
 }
 
 #[test]
+fn dead_letters_that_fill_the_store_can_be_dismissed() {
+    for is_capped in [true, false] {
+        let max_log_bytes = if is_capped { 4 << 20 } else { 0 };
+        let mut world = World::new(BrokerConfig { max_log_bytes, ..BrokerConfig::default() });
+        world.send_large("%DLQ%G", 70);
+        if !is_capped {
+            world.run_retention(0, 95);
+        }
+        world.fill("%DLQ%G");
+        // This entry is as large as a refused message.
+        let entry = format!(r#"["G",0,[[0,1000]]]{}"#, " ".repeat(50_000));
+        world.offer(&Request::Send(message(RESEND_LOG, "", entry.as_bytes()))).expect("reserved space");
+        world.run_retention(0, if is_capped { 10 } else { 95 });
+        assert!(world.first_segment() > 0 && world.losses().is_empty(), "{is_capped}");
+    }
+}
+
+#[test]
 fn a_lite_topic_is_owed_until_its_groups_have_read_it_or_it_expires() {
     let mut world = World::with_topic(BrokerConfig::default(), &[("message.type", "LITE")]);
     world.send_lite("ann", "a");

@@ -1,6 +1,10 @@
 //! The end of a run with edges: waits until the bridges have copied everything, and checks the result.
 
+use std::collections::BTreeSet;
+
 use skylark_core::wire::body::bridge::{BridgeState, BridgedTopic};
+use skylark_core::wire::names::RESEND_LOG;
+use skylark_core::wire::request::{Request, SendMessage};
 
 use super::center::{Goal, Phase};
 use super::oracle::Comparison;
@@ -14,6 +18,8 @@ use crate::world::World;
 const CATCH_UP_SECONDS: u64 = 900;
 /// The slowest link that a bridge supports, in bytes per second. An upload times out only when it is slower.
 const MIN_UPLOAD_RATE: u64 = 4_000;
+/// The attempt of a probe before which the operator dismisses the dead letters that may have filled an edge's log.
+const DISMISSAL_ATTEMPT: u64 = 20;
 /// The longest delay of a delayed message, in seconds, plus time for its broker to start.
 const DELAY_SECONDS: u64 = 8;
 /// The number of extra downloads of each record that are allowed if bridges resume by key and keys repeat. Each query
@@ -151,6 +157,9 @@ impl World {
         for attempt in 1..=40 {
             let first = self.next_message;
             for (broker, topic) in &pending {
+                if attempt == DISMISSAL_ATTEMPT {
+                    self.dismiss_dead_letters(*broker);
+                }
                 self.publish_to(*broker, topic, 1, Publication { stream: 0, style: Style::Plain, size: 16 });
             }
             self.run_until(self.time + attempt * 500_000);
@@ -161,5 +170,34 @@ impl World {
             }
         }
         Err(("BRG-8", format!("the backlog is gone, but these brokers and topics accept no send: {pending:?}")))
+    }
+
+    /// Follows the advice in a refusal, as `skylark dlq dismiss --all` does.
+    fn dismiss_dead_letters(&mut self, broker: usize) {
+        let Some(node) = self.master_node(broker) else { return };
+        let records = self.edges.histories.values().flat_map(|history| &history.records);
+        let groups: BTreeSet<_> = records.filter_map(|record| record.topic.strip_prefix("%DLQ%")).collect();
+        let entries: Vec<_> = groups.iter().map(|group| format!(r#"["{group}",0,[[0,{}]]]"#, i32::MAX)).collect();
+        for entry in entries {
+            let send = SendMessage {
+                group: "TOOLS_CONSUMER",
+                topic: RESEND_LOG,
+                default_topic: "TBW102",
+                default_topic_queues: 1,
+                queue_id: 0,
+                sys_flag: 0,
+                born_at: self.nodes[node].wall(self.time),
+                flag: 0,
+                properties: "",
+                reconsume_times: 0,
+                max_reconsume_times: None,
+                batch: false,
+                attempt: None,
+                after: None,
+                is_any_queue: false,
+                body: entry.as_bytes(),
+            };
+            self.operate(node, 0, Request::Send(send));
+        }
     }
 }
