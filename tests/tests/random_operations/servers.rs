@@ -127,6 +127,16 @@ impl Servers {
     }
 
     pub fn start_with(&mut self, id: usize, program: &Path) {
+        self.run(id, program, &[]);
+    }
+
+    /// Starts a node with flags that apply to this start only.
+    pub fn start_once_with(&mut self, id: usize, flags: &[&str]) {
+        self.log(&format!("# pass {} to n{id}", flags.join(" ")));
+        self.run(id, &binary(), flags);
+    }
+
+    fn run(&mut self, id: usize, program: &Path, flags: &[&str]) {
         let Node { role, broker, address, replication_port, .. } = &self.nodes[id];
         let release = if program == binary() { "" } else { ", with the previous release" };
         self.log(&format!("# start n{id}: {role:?} {broker} at {address}{release}"));
@@ -153,7 +163,7 @@ impl Servers {
         };
         let mut command =
             Server::configured(Command::new(program), &self.dir, kind, &format!("n{id}"), &(own + &self.settings));
-        command.args(["--listen", address]).env("SKYLARK_LOG", "info");
+        command.args(["--listen", address]).args(flags).env("SKYLARK_LOG", "info");
         self.nodes[id].process = Some(Server::run_with_log(self.dir.join(&format!("n{id}.log")), &mut command));
     }
 

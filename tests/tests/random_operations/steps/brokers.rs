@@ -172,9 +172,12 @@ impl Trial {
         self.run(&format!("store export --online --dir n{id} backup-{start}"));
         self.check_messages();
         self.destroy(&self.servers.nodes[id].broker.clone(), start, true);
-        self.shell(&format!("rm -rf n{id}"));
+        self.shell(&format!("mv n{id} replaced-{start}"));
         self.run(&format!("store import --dir n{id} backup-{start}"));
-        self.servers.start(id);
+        if self.features.users {
+            self.shell(&format!("install -m 600 replaced-{start}/config/users.json n{id}/config/users.json"));
+        }
+        self.servers.start_once_with(id, &["--take-over", "true"]);
     }
 
     fn start_clone(&mut self, id: usize) {
@@ -221,11 +224,13 @@ impl Trial {
         let broker = self.servers.nodes[id].broker.clone();
         self.servers.stop(id);
         if let [slave] = self.servers.select(|node| node.broker == broker && node.role == Role::Slave)[..] {
+            let status = self.query(&format!("admin brokerStatus -b {}", self.servers.nodes[slave].address)).stdout;
+            let end = status.lines().find_map(|line| line.strip_prefix("commitLogMaxOffset")).expect("the log's end");
             self.servers.stop(slave);
-            for (id, role) in [(slave, Role::Master), (id, Role::Slave)] {
-                self.servers.nodes[id].role = role;
-                self.servers.start(id);
-            }
+            self.servers.nodes[slave].role = Role::Master;
+            self.servers.start_once_with(slave, &["--promote-at", end.trim()]);
+            self.servers.nodes[id].role = Role::Slave;
+            self.servers.start(id);
             return Some(());
         }
         self.servers.remove(id);
