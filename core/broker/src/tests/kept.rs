@@ -481,3 +481,23 @@ fn a_growing_hold_refuses_sends_before_it_displaces_a_quiet_topic() {
     assert!(refusal.is_some_and(|refusal| refusal.remark.contains("topic [held]")));
     assert_eq!((world.min_max("T"), world.min_max("held").0), ((0, 2), 0));
 }
+
+#[test]
+fn a_message_that_a_hold_has_kept_stays_while_a_later_group_needs_it() {
+    let mut world = capped(&[]);
+    let config = GroupConfig { attributes: vec![("+retention.hold".into(), "T/ann".into())], ..GroupConfig::new("G") };
+    world.request(Request::Group(Group::Update { config: Body(&config.encode()) }));
+    let commit = |group, offset| Request::UpdateOffset { group, queue: queue(ANN), offset, last_read: None };
+    world.send_lite("ann", "a");
+    world.request(commit("early", 1));
+    world.flood();
+    let topics: Vec<_> = world.broker.log.kept().parts().map(|part| &*part.topic).collect();
+    assert_eq!(topics, ["T/ann"]);
+    world.request(commit("late", 0));
+    world.request(commit("G", 1));
+    world.flood();
+    assert_eq!(world.read(ANN, 0), "0:a");
+    world.request(commit("late", 1));
+    world.flood();
+    assert_eq!((world.broker.log.store().parts.len(), world.losses()), (0, vec![]));
+}

@@ -20,7 +20,7 @@ use skylark_core::ordered::OrdMap;
 use skylark_core::prelude::*;
 use skylark_core::retention::Reason;
 use skylark_core::wire::names::RESEND_LOG;
-use skylark_store::kept::Kept;
+use skylark_store::kept::{Kept, Part};
 
 use super::shares::{Class, NOTHING, Share, level};
 use crate::state::deferred::HOLDING_TOPICS;
@@ -101,6 +101,7 @@ impl Space<'_> {
             self.apply_retention(name, share);
             self.keep_owed(name, share);
         }
+        self.keep_owed_lite_parts(&mut shares);
         let unfreed = self.unfreed_bytes(&shares);
         self.block_large_backlogs(&mut shares);
         let quiet = self.quiet_size(&shares);
@@ -111,6 +112,9 @@ impl Space<'_> {
         self.make_room_for_copy(&mut shares, shortage.classes, quiet);
         self.keep_resend_log(&mut shares);
         debug_assert!(shares.values().all(|share| share.floor <= share.held.unwrap_or(NOTHING)), "DUR-8");
+        if self.droppable > self.old_start {
+            self.exclude_dropped_lite_parts(&mut shares);
+        }
         (shares, shortage.history)
     }
 
@@ -144,6 +148,41 @@ impl Space<'_> {
         share.floor = share.floor.min(owed).min(share.held.unwrap_or(NOTHING));
         share.due += self.logged_bytes(name, share.floor..self.limit);
         share.later = self.logged_bytes(name, share.floor.max(self.limit)..NOTHING);
+    }
+
+    /// If a hold has kept `part` for a lite topic, returns the parent and the position at which the parent's own records
+    /// start. The part can have the only copy of an earlier record.
+    fn parent_of<'p>(&self, part: &'p Part) -> Option<(&'p str, LogPos)> {
+        let (parent, _) = part.topic.split_once('/')?;
+        Some((parent, self.kept.parts_of(parent).next().map_or(self.old_start, |first| first.id.from)))
+    }
+
+    /// Keeps the parts of a lite topic while its parent owes a record of which the parent has no copy.
+    fn keep_owed_lite_parts(&self, shares: &mut OrdMap<String, Share>) {
+        for part in self.kept.parts() {
+            if let Some((parent, start)) = self.parent_of(part)
+                && let Some(&Share { floor, owed: Some(owed), held, .. }) = shares.get(parent)
+                && owed < start
+                && let Some(share) = shares.get_mut(&part.topic)
+            {
+                share.floor = share.floor.min(floor.max(owed));
+                if held.unwrap_or(NOTHING) < share.held.unwrap_or(NOTHING) {
+                    share.held = held;
+                }
+            }
+        }
+    }
+
+    /// Raises a parent's floor above the records that only a dropped part of a lite topic has, so that they count as lost.
+    fn exclude_dropped_lite_parts(&self, shares: &mut OrdMap<String, Share>) {
+        for part in self.kept.parts() {
+            if let Some((parent, start)) = self.parent_of(part)
+                && shares.get(&part.topic).is_some_and(|share| part.id.to <= share.floor)
+                && let Some(share) = shares.get_mut(parent)
+            {
+                share.floor = share.floor.max(part.id.to.min(start));
+            }
+        }
     }
 
     /// Returns how much less the run frees than a full log or a nearly full disk asks for.
