@@ -59,7 +59,7 @@ fn the_backlog_of_a_full_disk_is_kept_and_a_commit_frees_the_disk() {
     let mut server = start_with_hold(&tmp, &Options::default().with(&["--segment-size", "4M"]));
     let mut conn = server.connect();
     let (end, remark) = fill(&mut conn);
-    assert!(remark.contains("storage is full: bridge [shop]"), "{remark}");
+    assert!(remark.contains("bridge [shop] has not yet copied"), "{remark}");
     assert!(disk_usage(disk.path()) > 40 * MIB);
     // On a slow disk, the log fills up before the first checkpoint, which the deletion then needs space for.
     let probe = disk.path().join("probe");
