@@ -106,7 +106,7 @@ impl<S: Store> Broker<S> {
         let is_reading = is_online && !offsets.has_pending_reset(group, topic, *id);
         let fetched = if is_reading { offsets.fetched(group, topic, *id) } else { passed };
         let head = self.observations.heads.get(queue).filter(|head| is_online && head.offset >= committed);
-        let is_before_start = offset < passed && Some(offset) < start;
+        let is_before_start = offset < passed && offsets.subscriptions.is_before_start(queue, offset);
         if self.is_excluded(queue, record, is_before_start || offset >= fetched) {
             MessageState::Filtered.into()
         } else if is_before_start {

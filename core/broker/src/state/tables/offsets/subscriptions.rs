@@ -4,6 +4,7 @@
 //! A row of [`READER_GROUP`] states that its topic has had a reader whose offsets the broker does not store.
 
 use super::ConsumerOffsets;
+use super::in_flight::GroupQueue;
 use crate::state::clients::filter::FilterText;
 use crate::state::tables::change_set::ChangeSet;
 use skylark_core::ordered::OrdMap;
@@ -36,6 +37,13 @@ impl Subscriptions {
 
     pub fn iter(&self) -> impl Iterator<Item = &SavedSubscription> {
         self.table.values().flat_map(OrdMap::values)
+    }
+
+    /// Returns whether a message below a group's committed offset precedes the group's start. A group that has not read
+    /// the queue yet starts at its committed offset.
+    pub fn is_before_start(&self, (group, topic, id): &GroupQueue, offset: i64) -> bool {
+        let start = self.get(group, topic).and_then(|row| row.starts.get(*id as usize));
+        start.is_some_and(|start| *start == UNDECIDED || offset < *start)
     }
 
     /// Removes the subscriptions of one group or of all, to one topic or to all.
@@ -179,5 +187,23 @@ impl ConsumerOffsets {
             row.starts[id as usize] = offset.max(0);
             self.put_subscription(row);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn skipped_message_precedes_the_start_before_and_after_the_first_read() {
+        let mut offsets = ConsumerOffsets::default();
+        let queue: GroupQueue = ("G".into(), "T".into(), 0);
+        offsets.commit("G", "T", 0, 5);
+        assert!(!offsets.subscriptions.is_before_start(&queue, 4));
+        offsets.expect_start(Unix(0), "G", "T", 0);
+        assert!(offsets.subscriptions.is_before_start(&queue, 4));
+        offsets.record_start("G", "T", 0, 5);
+        assert!(offsets.subscriptions.is_before_start(&queue, 4));
+        assert!(!offsets.subscriptions.is_before_start(&queue, 5));
     }
 }
