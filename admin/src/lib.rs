@@ -23,10 +23,9 @@ pub mod topic_attributes;
 mod transport;
 
 pub use discovery::catalog::CatalogView;
-pub use discovery::fan_out::expected_slaves;
 pub use error::CommandError;
 pub use mqadmin::{COMMANDS, CommandOutput, CommandSpec, FLAGS, Flag};
-pub use transport::{AdminResponse, Exchange, Invocation, MIN_WINDOW, Transport, send_request};
+pub use transport::{AdminResponse, Exchange, Invocation, MIN_WINDOW, Properties, Transport};
 
 type Result<T, E = CommandError> = std::result::Result<T, E>;
 

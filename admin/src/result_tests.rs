@@ -5,7 +5,10 @@ use skylark_core::wire::body::lite::{LiteLag, LiteTopicPage};
 use crate::diagnosis::GroupDiagnosis;
 use crate::json::Json;
 use crate::json::typescript::Declarations;
-use crate::operator::{DeferredMessage, GroupPlan, GroupState, TopicDescription, TopicPlan, User};
+use crate::operator::{
+    DeadLetterCount, DeferredMessage, GroupPlan, GroupState, MessageStorage, Outcome, QueueReset, TopicDescription,
+    TopicPlan, User,
+};
 
 const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../wasm/npm/src/operator/results.ts");
 const UPDATE: &str = "UPDATE=1 cargo test -p skylark-admin typescript";
@@ -25,6 +28,10 @@ fn typescript_declarations_are_current() {
         GroupPlan::typescript,
         GroupDiagnosis::typescript,
         DeferredMessage::typescript,
+        Outcome::typescript,
+        DeadLetterCount::typescript,
+        MessageStorage::typescript,
+        <&[QueueReset]>::typescript,
         <(User, Vec<String>)>::typescript,
     ] {
         declare(&mut declarations);

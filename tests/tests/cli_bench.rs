@@ -134,7 +134,7 @@ fn two_masters() {
     bench.wait_for_progress("sending");
     b.kill();
     let incomplete = bench.interrupt();
-    assert!(incomplete.code == 1 && incomplete.stderr.contains("cannot clean up on broker b"), "{incomplete:?}");
+    assert!(incomplete.code == 1 && incomplete.stderr.contains("cannot clean up on b: "), "{incomplete:?}");
     assert!(incomplete.stderr.contains("`skylark topic delete skylark-bench-"), "{incomplete:?}");
     assert!(!topics_and_groups(&a.broker).concat().contains("skylark-bench"));
 

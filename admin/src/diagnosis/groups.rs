@@ -11,26 +11,22 @@ use super::group::unused_remedy;
 use super::survey::{Namesrv, ReplicaSet, Survey, all_topics};
 use super::{Cause, GroupDiagnosis, Health, Problem, abbreviate, bridges};
 use crate::json::Json as _;
-use crate::operator::{Broker, Cluster, Failure};
+use crate::operator::{Broker, Cluster, DeadLetterCount, Failure};
 use crate::{CommandError, Invocation, pluralize};
 
 #[derive(Default)]
-pub(super) struct GroupSurvey {
-    groups: OrdMap<String, GroupDiagnosis>,
-    /// The number of pending dead letters, by group.
-    dead_letters: OrdMap<String, u64>,
-    failures: Vec<Failure>,
+pub struct GroupSurvey {
+    pub groups: OrdMap<String, GroupDiagnosis>,
+    pub dead_letters: OrdMap<String, DeadLetterCount>,
+    pub failures: Vec<Failure>,
 }
 
 pub(super) async fn collect(cmd: &Invocation, namesrvs: &[Namesrv], sets: &[ReplicaSet]) -> GroupSurvey {
     let master = |set: &ReplicaSet| Some(Broker { name: set.name.clone(), address: set.master()?.0.address.clone() });
     let cluster = Cluster::with_brokers(cmd.clone(), sets.iter().filter_map(master).collect());
     let groups = cluster.diagnose_all_groups().await;
-    let mut dead_letters = OrdMap::new();
     let topics: Vec<_> = all_topics(namesrvs).into_iter().cloned().collect();
-    for queue in cluster.dead_letter_queues_in(&topics).await {
-        *dead_letters.entry(queue.group.clone()).or_default() += queue.select(false).count();
-    }
+    let dead_letters = DeadLetterCount::by_group(&cluster.dead_letter_queues_in(&topics).await);
     GroupSurvey { groups, dead_letters, failures: cluster.failures() }
 }
 
@@ -50,7 +46,7 @@ pub(super) fn check(survey: &Survey, problems: &mut Vec<Problem>) {
         });
     }
     let bound = if lacks_broker || !failures.is_empty() { "at least " } else { "" };
-    for (name, count) in dead_letters.iter().filter(|(_, count)| **count > 0) {
+    for (name, DeadLetterCount { pending: count, .. }) in dead_letters.iter().filter(|(_, it)| it.pending > 0) {
         let message = format!("group {name} has {bound}{}", pluralize(*count, "pending dead letter"));
         let remedy = format!("resend or dismiss them; to see them, run: skylark dlq list {name}");
         problems.push(

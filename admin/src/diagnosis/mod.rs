@@ -14,7 +14,6 @@ mod differences;
 mod group;
 mod group_json;
 mod groups;
-mod probe;
 mod problem;
 pub mod replication;
 pub mod servers;
@@ -30,7 +29,6 @@ use self::servers::{check_broker, check_clusters, check_namesrvs};
 use self::survey::{Survey, SurveyedBroker};
 pub use catalog::{describe_override, override_remedy};
 pub use group::{Cause, GroupDiagnosis};
-pub use probe::ProbeFailure;
 pub use problem::{Health, Problem};
 
 pub struct Diagnosis {
@@ -60,7 +58,8 @@ pub fn diagnose(survey: &Survey) -> Diagnosis {
             replication::check_master_and_slaves(set, &survey.expected, &mut problems);
         }
         // An unreachable Raft node is already listed as a member that is down.
-        let is_unreachable = |broker: &&SurveyedBroker| matches!(broker.details, Err(ProbeFailure::Unreachable(_)));
+        let is_unreachable =
+            |broker: &&SurveyedBroker| broker.details.as_ref().is_err_and(crate::CommandError::is_outage);
         let are_listed = set.brokers.iter().filter(is_unreachable).count() <= down_members;
         for broker in set.brokers.iter().filter(|broker| !(are_listed && is_unreachable(broker))) {
             check_broker(set, broker, &mut problems);

@@ -9,8 +9,8 @@ use serde_json::Value;
 use skylark_core::ordered::OrdSet;
 
 use super::Problem;
-use super::probe::ProbeFailure;
 use super::survey::{Details, Expected, ReplicaSet, SurveyedBroker};
+use crate::discovery::fan_out::{MISSING_SLAVE_REMEDY, missing_slaves};
 use crate::pluralize;
 
 /// The state of a Raft group, as its best-informed node reports it.
@@ -212,7 +212,7 @@ pub fn member_id(details: &Details) -> Option<String> {
 }
 
 pub(super) fn is_unchecked(broker: &SurveyedBroker) -> bool {
-    matches!(broker.details, Err(ProbeFailure::Denied(..) | ProbeFailure::Invalid(_)))
+    broker.details.as_ref().is_err_and(|error| !error.is_outage())
 }
 
 /// Returns the lag in bytes at which a replica counts as out of sync.
@@ -283,12 +283,8 @@ fn check_replication(set: &ReplicaSet, problems: &mut Vec<Problem>) {
     let Some((_, master)) = set.master() else { return };
     let slaves: Vec<&SurveyedBroker> = set.brokers.iter().filter(|broker| !broker.is_master()).collect();
     let listed: String = master.setting("haSlaves").unwrap_or_default();
-    if slaves.len() < crate::expected_slaves(&listed) {
-        let message = format!(
-            "broker {name} has haSlaves={listed}, but the NameServers list {}",
-            pluralize(slaves.len(), "slave")
-        );
-        report("slave-missing", message, "start the missing slave, or remove it from haSlaves");
+    if let Some(fault) = missing_slaves(&master.settings, slaves.len()) {
+        report("slave-missing", format!("broker {name} {fault}"), MISSING_SLAVE_REMEDY);
     }
     for slave in &slaves {
         if let Some(lag) = lag_bytes(set, slave).filter(|lag| *lag >= max_lag(master)) {

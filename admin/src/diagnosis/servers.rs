@@ -7,12 +7,11 @@ use skylark_core::settings::format_size;
 use skylark_core::wire::body::losses::{Loss, LossCause};
 use skylark_core::wire::body::placement::READ;
 
-use super::probe::ProbeFailure;
 use super::replication::RaftGroup;
 use super::survey::{Details, Namesrv, ReplicaSet, Survey, SurveyedBroker, WRITE, all_brokers, all_topics};
 use super::{Health, Problem, abbreviate, bridges, certificates};
-use crate::pluralize;
 use crate::settings_file::apache_keys::STORE_PLUGIN;
+use crate::{CommandError, pluralize};
 
 /// The share of its space above which a broker's history causes a warning. The alert `SkylarkHistoryFilling` has the same.
 const HISTORY_WARNING_PERCENT: u64 = 70;
@@ -20,14 +19,14 @@ const HISTORY_WARNING_PERCENT: u64 = 70;
 pub(super) fn check_namesrvs(namesrvs: &[Namesrv], problems: &mut Vec<Problem>) {
     let brokers = all_brokers(namesrvs);
     let topics = all_topics(namesrvs);
-    let are_all_down = namesrvs.iter().all(|namesrv| matches!(namesrv.brokers, Err(ProbeFailure::Unreachable(_))));
+    let are_all_down = namesrvs.iter().all(|namesrv| namesrv.brokers.as_ref().is_err_and(CommandError::is_outage));
     for Namesrv { address, brokers: own_brokers, topics: own_topics, settings, .. } in namesrvs {
         let server = format!("NameServer {address}");
         certificates::check(&server, address, settings, problems);
         let own_brokers = match own_brokers {
             Ok(own_brokers) => own_brokers,
-            Err(ProbeFailure::Unreachable(reason)) => {
-                let message = format!("{server} is unreachable: {reason}");
+            Err(error) if error.is_outage() => {
+                let message = format!("{server} is unreachable: {}", error.cause());
                 let problem =
                     Problem::degraded("namesrv-unreachable", address, message, "start it, or correct --namesrv");
                 problems.push(problem.with_health(if are_all_down { Health::Unavailable } else { Health::Degraded }));
@@ -63,19 +62,19 @@ pub(super) fn check_namesrvs(namesrvs: &[Namesrv], problems: &mut Vec<Problem>) 
 }
 
 /// Returns the problem for a running server that did not report its state.
-fn unchecked(server: &str, address: &str, failure: &ProbeFailure) -> Problem {
-    let remedy = match failure {
-        ProbeFailure::Denied(Some(reason), _) if reason.is_certificate_failure() => {
+fn unchecked(server: &str, address: &str, failure: &CommandError) -> Problem {
+    let remedy = match failure.reason() {
+        Some(reason) if reason.is_certificate_failure() => {
             "check --tls-ca, --tls-cert and --tls-key, and that the server's certificate is valid for this address"
         }
-        ProbeFailure::Denied(..) => {
+        _ if failure.is_denial() => {
             "set ROCKETMQ_ACCESS_KEY and ROCKETMQ_SECRET_KEY to a user with the Get permission on the cluster"
         }
         _ => "check that the address belongs to this kind of server, and read the server's log",
     };
-    let message = format!("cannot check {server}: {}", failure.reason());
+    let message = format!("cannot check {server}: {}", failure.cause());
     let problem = Problem::degraded("unchecked", address, message, remedy).with_health(Health::Unknown);
-    if let ProbeFailure::Denied(Some(reason), _) = failure { problem.with("reason", reason.name()) } else { problem }
+    if let Some(reason) = failure.reason() { problem.with("reason", reason.name()) } else { problem }
 }
 
 pub(super) fn check_clusters(survey: &Survey, problems: &mut Vec<Problem>) {
@@ -115,8 +114,7 @@ pub fn accepts_writes(set: &ReplicaSet, broker: &SurveyedBroker) -> Option<bool>
         _ if RaftGroup::from_set(set).is_some_and(|group| !group.has_quorum) => Some(false),
         Ok(details) if bridges::is_log_full(details) => Some(false),
         Ok(details) => Some(details.unready_reason.is_none() && !is_disk_full(details) && !is_read_only(details)),
-        Err(ProbeFailure::Unreachable(_)) => Some(false),
-        Err(_) => None,
+        Err(error) => error.is_outage().then_some(false),
     }
 }
 
@@ -145,10 +143,10 @@ pub(super) fn check_broker(set: &ReplicaSet, broker: &SurveyedBroker, problems: 
     };
     let details = match &broker.details {
         Ok(details) => details,
-        Err(ProbeFailure::Unreachable(reason)) => {
+        Err(error) if error.is_outage() => {
             let remedy =
                 "check that it is running, and that this host can reach the address that it advertises (brokerIP1)";
-            return report("broker-unreachable", &format!("is unreachable: {reason}"), remedy);
+            return report("broker-unreachable", &format!("is unreachable: {}", error.cause()), remedy);
         }
         Err(failure) => return problems.push(unchecked(&server, address, failure)),
     };

@@ -12,18 +12,17 @@ use skylark_core::time::Unix;
 use skylark_core::wire::body::bridge::BridgeStatus;
 use skylark_core::wire::body::edge::{Edge, EdgeList};
 use skylark_core::wire::body::losses::{Loss, LossTable};
-use skylark_core::wire::body::{ClusterInfo, KeyValues, TopicList, TopicRoute, placement};
+use skylark_core::wire::body::{ClusterInfo, TopicList, TopicRoute, placement};
 use skylark_core::wire::reason::Reason;
 use skylark_core::wire::request::{Admin, BridgeRequest, Namesrv as NamesrvRequest, Request};
 
 use super::catalog::{self, CatalogSurvey};
 use super::differences;
 use super::groups::{self, GroupSurvey};
-use super::probe::ProbeFailure;
-use crate::Invocation;
 use crate::discovery::Departed;
 use crate::discovery::reads::route_request;
 use crate::operator::{Comparison, EdgeState, join_all};
+use crate::{Invocation, Properties, Result};
 
 /// Time for a registration that is in progress to reach every NameServer.
 const REGISTRATION_DELAY: Duration = Duration::from_millis(500);
@@ -42,7 +41,7 @@ pub struct Survey {
     /// A note for each cluster that could have a catalog.
     pub(super) missing_catalogs: Vec<super::Problem>,
     pub(super) expected: OrdSet<Expected>,
-    pub(super) groups: GroupSurvey,
+    pub groups: GroupSurvey,
 }
 
 /// A broker that should be registered.
@@ -55,10 +54,10 @@ pub struct Expected {
 
 pub struct Namesrv {
     pub address: String,
-    pub brokers: Result<OrdSet<Registration>, ProbeFailure>,
-    pub topics: Result<OrdSet<String>, ProbeFailure>,
+    pub brokers: Result<OrdSet<Registration>>,
+    pub topics: Result<OrdSet<String>>,
     /// Empty if the NameServer has not reported them.
-    pub settings: OrdMap<String, String>,
+    pub settings: Properties,
     /// The brokers that have left recently or hold lite topics.
     pub remembered: Vec<Expected>,
     /// If the address is a front door's, the addresses of its NameServers.
@@ -87,14 +86,14 @@ pub struct ReplicaSet {
 pub struct SurveyedBroker {
     pub id: i64,
     pub address: String,
-    pub details: Result<Details, ProbeFailure>,
+    pub details: Result<Details>,
 }
 
 /// The state that a broker reports.
 #[derive(Default)]
 pub struct Details {
-    pub runtime: OrdMap<String, String>,
-    pub settings: OrdMap<String, String>,
+    pub runtime: Properties,
+    pub settings: Properties,
     /// The response to `GET_BROKER_HA_STATUS`, or null. RocketMQ 4 and Apache's DLedger brokers do not support it.
     pub replication: Value,
     pub unready_reason: Option<String>,
@@ -146,15 +145,15 @@ pub async fn collect(cmd: &Invocation, expected: &[Expected]) -> Survey {
 
 async fn ask_namesrv(cmd: &Invocation, address: &str) -> Namesrv {
     let (brokers, topics, settings, remembered) = join4(
-        cmd.probe(address, Request::ClusterInfo),
-        cmd.probe(address, Request::TopicList),
-        cmd.probe(address, Request::Namesrv(NamesrvRequest::Config)),
+        cmd.request(address, &Request::ClusterInfo),
+        cmd.request(address, &Request::TopicList),
+        cmd.request(address, &Request::Namesrv(NamesrvRequest::Config)),
         remembered_brokers(cmd, address),
     )
     .await;
     let behind_door = brokers.as_ref().ok().and_then(|response| response.field.clone());
-    let brokers = brokers.and_then(|response| ClusterInfo::decode(&response.body).map_err(ProbeFailure::malformed));
-    let topics = topics.and_then(|response| TopicList::decode(&response.body).map_err(ProbeFailure::malformed));
+    let brokers = brokers.and_then(|response| Ok(ClusterInfo::decode(&response.body)?));
+    let topics = topics.and_then(|response| Ok(TopicList::decode(&response.body)?));
     let registrations = |info: ClusterInfo| {
         let sets = info.brokers.into_iter().flat_map(|set| {
             let cluster = set.cluster;
@@ -169,7 +168,7 @@ async fn ask_namesrv(cmd: &Invocation, address: &str) -> Namesrv {
         address: address.to_owned(),
         brokers: brokers.map(registrations),
         topics: topics.map(|list| list.topics.into_iter().collect()),
-        settings: settings.map_or_default(|response| parse_settings(&response.text())),
+        settings: settings.map_or_default(|response| response.settings()),
         remembered,
         behind_door,
     }
@@ -177,51 +176,38 @@ async fn ask_namesrv(cmd: &Invocation, address: &str) -> Namesrv {
 
 /// Returns no names for Apache's NameServer, which refuses both requests.
 async fn remembered_brokers(cmd: &Invocation, address: &str) -> Vec<Expected> {
-    let ask = async |request| cmd.probe(address, Request::Namesrv(request)).await.ok();
+    let ask = async |request| cmd.request(address, &Request::Namesrv(request)).await.ok();
     let (departed, homes) =
         join(ask(NamesrvRequest::Departed), ask(NamesrvRequest::ListKv { namespace: placement::HOMES })).await;
     let departed = departed.and_then(|response| Departed::parse(&response).ok()).unwrap_or_default();
     let departed = departed.iter().map(|replica| (&*replica.name, &*replica.address));
-    let homes = homes.and_then(|response| KeyValues::decode(&response.body).ok());
-    let homes = homes.iter().flat_map(|homes| &homes.entries).filter_map(|(_, home)| placement::parse_home(home));
+    let homes = homes.and_then(|response| response.key_values().ok()).unwrap_or_default();
+    let homes = homes.values().filter_map(|home| placement::parse_home(home));
     departed
         .chain(homes.map(|(_, name)| (name, "")))
         .map(|(name, address)| Expected { name: name.into(), address: address.into() })
         .collect()
 }
 
-fn parse_settings(text: &str) -> OrdMap<String, String> {
-    text.lines()
-        .filter_map(|line| line.split_once('='))
-        .map(|(key, value)| (key.to_owned(), value.to_owned()))
-        .collect()
-}
-
-async fn ask_broker(cmd: &Invocation, address: &str) -> Result<Details, ProbeFailure> {
-    let (runtime, settings, replication) = join3(
-        cmd.probe(address, Request::BrokerInfo),
-        cmd.probe(address, Request::Admin(Admin::Config)),
-        cmd.probe(address, Request::Admin(Admin::HaStatus)),
-    )
-    .await;
-    let runtime = KeyValues::decode(&runtime?.body).map_err(ProbeFailure::malformed)?.entries.into_iter().collect();
-    let settings = parse_settings(&settings?.text());
-    let replication = match replication {
-        Ok(response) => response.json().unwrap_or_default(),
-        Err(ProbeFailure::Invalid(_)) => Value::Null,
-        Err(failure) => return Err(failure),
+async fn ask_broker(cmd: &Invocation, address: &str) -> Result<Details> {
+    let replication = cmd.request(address, &Request::Admin(Admin::HaStatus));
+    let (runtime, settings, replication) =
+        join3(cmd.runtime_info(address), cmd.broker_settings(address), replication).await;
+    let mut details = Details { runtime: runtime?, settings: settings?, ..Details::default() };
+    details.replication = match replication {
+        Err(error) if error.is_outage() || error.is_denial() => return Err(error),
+        response => response.and_then(|response| response.json()).unwrap_or_default(),
     };
-    let mut details = Details { runtime, settings, replication, ..Details::default() };
     details.unready_reason = details.runtime.get("unreadyReason").cloned();
     if details.runtime.contains_key("bridges") || details.runtime.contains_key("lostMessages") {
-        let history = cmd.probe(address, Request::Admin(Admin::History { since: Some(Unix(i64::MAX)) })).await?;
-        details.bridges = BridgeStatus::decode_history(&history.body).map_err(ProbeFailure::malformed)?;
-        details.losses = LossTable::decode(&history.body).map_err(ProbeFailure::malformed)?.losses;
+        let history = cmd.request(address, &Request::Admin(Admin::History { since: Some(Unix(i64::MAX)) })).await?;
+        details.bridges = BridgeStatus::decode_history(&history.body)?;
+        details.losses = LossTable::decode(&history.body)?.losses;
     }
     if details.runtime.contains_key("edges") {
         // Edges do not affect the cluster's health, so neither does a failure to list them.
         let list =
-            cmd.probe(address, Request::Bridge(BridgeRequest::ListEdges { name: None, known_version: None })).await;
+            cmd.request(address, &Request::Bridge(BridgeRequest::ListEdges { name: None, known_version: None })).await;
         details.edges = list.ok().and_then(|list| EdgeList::decode(&list.body).ok()).unwrap_or_default().edges;
     }
     Ok(details)
@@ -231,7 +217,7 @@ async fn ask_broker(cmd: &Invocation, address: &str) -> Result<Details, ProbeFai
 /// because the user may lack permission for that topic.
 async fn is_read_only(cmd: &Invocation, namesrvs: &[Namesrv], name: &str) -> bool {
     let lookups = namesrvs.iter().filter(|namesrv| namesrv.brokers.is_ok()).map(async |namesrv| {
-        TopicRoute::decode(&cmd.probe(&namesrv.address, route_request(name)).await.ok()?.body).ok()
+        TopicRoute::decode(&cmd.request(&namesrv.address, &route_request(name)).await.ok()?.body).ok()
     });
     let mut queues = join_all(lookups).await.into_iter().flatten().flat_map(|route| route.queues);
     queues.any(|queues| queues.broker == name && queues.perm & (READ | WRITE) == READ)

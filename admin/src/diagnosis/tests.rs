@@ -3,10 +3,11 @@
 use serde_json::json;
 use skylark_core::wire::body::bridge::{BridgeState, BridgeStatus, BridgedTopic};
 
-use super::probe::ProbeFailure;
 use super::survey::{Details, Namesrv, ReplicaSet, Survey, SurveyedBroker};
 use super::{Health, diagnose};
 use super::{Problem, rank_by_count};
+use crate::CommandError;
+use skylark_core::wire::codes::Code;
 
 /// Returns a responding broker. Each `key=value` word of `values` is both a setting and a runtime statistic.
 fn broker(id: i64, values: &str, replication: serde_json::Value) -> SurveyedBroker {
@@ -121,7 +122,10 @@ fn leader_without_a_majority_accepts_no_writes() {
         let view = json!({ "raft": { "term": 2, "members": members.collect::<Vec<_>>() } });
         broker(id, &format!("enableDLegerCommitLog=true dLegerSelfId=n{id}"), view)
     };
-    let silent = |id| SurveyedBroker { details: Err(ProbeFailure::Unreachable("no response".into())), ..node(id, &[]) };
+    let silent = |id| SurveyedBroker {
+        details: Err(CommandError::Unreachable("no response".into(), String::new())),
+        ..node(id, &[])
+    };
     let states = ["leader", "unreachable", "follower"];
     assert_eq!(problems(vec![node(0, &states), silent(1), node(2, &states)]), (Health::Degraded, vec!["member-down"]));
 
@@ -147,7 +151,10 @@ fn members_of_an_apache_dledger_group_come_from_its_settings() {
     assert_eq!([tolerated(3), tolerated(2)], [1, 0]);
     assert_eq!(problems(vec![node(0), node(1)]), (Health::Degraded, vec!["member-down"]));
 
-    let denied = SurveyedBroker { details: Err(ProbeFailure::Denied(None, "no permission".into())), ..node(0) };
+    let denied = SurveyedBroker {
+        details: Err(CommandError::Refused(Code::NO_PERMISSION, None, "no permission".into())),
+        ..node(0)
+    };
     assert_eq!(problems(vec![denied, node(1), node(2)]), (Health::Unknown, vec!["unchecked"]));
 }
 
@@ -252,7 +259,7 @@ fn raft_node_can_stop_if_a_majority_remains() {
         assert_eq!(obstacles(raft_nodes(&["leader", "follower", third], ""), host), expected, "{third} {host}");
     }
     let mut nodes = raft_nodes(&["leader", "follower", "follower"], "");
-    nodes[2].details = Err(ProbeFailure::Denied(None, "no permission".into()));
+    nodes[2].details = Err(CommandError::Refused(Code::NO_PERMISSION, None, "no permission".into()));
     assert_eq!(obstacles(nodes, "host1"), Some(1), "an unchecked node must not count");
 }
 

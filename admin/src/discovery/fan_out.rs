@@ -12,11 +12,11 @@ use skylark_core::ordered::OrdSet;
 use skylark_core::wire::body::BrokerData;
 use skylark_core::wire::body::catalog::{CatalogStatus, Kind};
 use skylark_core::wire::codes::Code;
-use skylark_core::wire::request::{Auth, Namesrv, Request};
+use skylark_core::wire::request::{Auth, Request};
 
 use super::catalog::CatalogView;
-use super::{Departed, is_raft_node, no_brokers};
-use crate::{CommandError, Invocation, pluralize};
+use super::{Registry, is_raft_node, no_brokers};
+use crate::{CommandError, Invocation, Properties, pluralize};
 
 /// A server that must receive a change.
 pub(crate) struct Target {
@@ -46,18 +46,17 @@ pub(crate) enum Scope<'a> {
     Lockout,
     /// A change that is computed from this user's current permissions.
     Permissions(&'a str),
+    /// A change that is computed for each server.
+    Direct,
 }
 
 /// The servers that a change must reach.
 #[derive(Default)]
 pub(crate) struct FanOut {
     pub targets: Vec<Target>,
-    /// The address of each master outside the selected cluster, with the name of its cluster.
-    pub other_masters: Vec<(String, String)>,
+    registry: Registry,
     /// Each server that the change has missed, with the reason.
     missed: Vec<(Target, CommandError)>,
-    namesrvs: Vec<String>,
-    failed_namesrvs: Vec<(String, CommandError)>,
     catalog: Option<CatalogView>,
     /// The addresses of the targets that change the catalog.
     writers: Vec<String>,
@@ -68,41 +67,57 @@ pub(crate) struct FanOut {
 }
 
 impl FanOut {
-    /// Finds the target brokers: the one given by `-b`, those of the cluster given by `-c`, or else all brokers.
-    pub(crate) async fn to_brokers(cmd: &Invocation) -> Result<Self, CommandError> {
-        let mut fan_out = Self::default();
-        if let Some(address) = cmd.get("brokerAddr") {
-            fan_out.targets.push(Target::broker(address, address, address));
-            return Ok(fan_out);
-        }
-        let cluster = cmd.get("clusterName");
-        let registry = cmd.registry().await?;
-        fan_out.namesrvs = registry.namesrvs;
-        fan_out.failed_namesrvs = registry.failed_namesrvs;
-        let (selected, others): (Vec<_>, Vec<_>) =
-            (registry.brokers.into_iter()).partition(|broker| cluster.is_none_or(|cluster| broker.cluster == cluster));
-        if selected.is_empty() {
-            return Err(no_brokers(cluster));
-        }
-        let master = |broker: &BrokerData| Some((broker.master()?.to_owned(), broker.cluster.clone()));
-        fan_out.other_masters = others.iter().filter_map(master).collect();
-        if !cmd.dry_run {
-            fan_out.catalog = cmd.find_catalog(&selected, &fan_out.namesrvs).await?;
-        }
-        for broker in &selected {
-            fan_out.add_replicas(cmd, broker).await;
-        }
-        let mut known: OrdSet<String> = selected.into_iter().chain(others).map(|broker| broker.name).collect();
-        for namesrv in fan_out.namesrvs.clone() {
-            let response = cmd.request(&namesrv, &Request::Namesrv(Namesrv::Departed)).await;
-            for replica in response.and_then(|response| Departed::parse(&response)).unwrap_or_default() {
-                if replica.is_in(cluster) && known.insert(replica.name.clone()) {
-                    let reason = "it is down; start it, or retire it with `skylark retire`";
-                    fan_out.miss(Target::broker(&replica.name, &replica.name, ""), CommandError::Failed(reason.into()));
-                }
+    /// Finds the servers for a change of settings.
+    pub(crate) async fn for_settings(cmd: &Invocation) -> Result<Self, CommandError> {
+        Self::to_brokers(cmd).await?.use_catalog(cmd, Scope::Settings).await
+    }
+
+    /// Finds the servers for a change of `user`. Clusters that share NameServers also share the NameServers' users, so a
+    /// change that `removes` something leaves the NameServers out if another cluster may have the user.
+    pub(crate) async fn for_user(
+        cmd: &Invocation,
+        user: &str,
+        removes: bool,
+        scope: Scope<'_>,
+    ) -> Result<Self, CommandError> {
+        let mut fan_out = Self::to_brokers(cmd).await?;
+        let request = Request::Auth(Auth::GetUser { name: user });
+        let others = fan_out.registry.others.iter().filter(|_| removes);
+        for (address, cluster) in others.filter_map(|broker| broker.master().zip(Some(&broker.cluster))) {
+            if !cmd.request(address, &request).await.is_ok_and(|found| found.body.is_empty()) {
+                cmd.note(format!(
+                    "the NameServers were not changed, because cluster {cluster} may still need user {user} there; to change a NameServer, pass its address to `skylark admin` with -b"
+                ));
+                return fan_out.use_catalog(cmd, scope).await;
             }
         }
-        Ok(fan_out)
+        fan_out.add_namesrvs(cmd, user).await;
+        fan_out.use_catalog(cmd, scope).await
+    }
+
+    /// Finds the target brokers: the one given by `-b`, those of the cluster given by `-c`, or else all brokers.
+    async fn to_brokers(cmd: &Invocation) -> Result<Self, CommandError> {
+        if let Some(address) = cmd.get("brokerAddr") {
+            return Ok(Self { targets: vec![Target::broker(address, address, address)], ..Self::default() });
+        }
+        let registry = cmd.registry().await?;
+        if registry.brokers.is_empty() {
+            return Err(no_brokers(cmd.cluster()));
+        }
+        let catalog = if cmd.dry_run { None } else { cmd.find_catalog(&registry.brokers, &registry.namesrvs).await? };
+        let mut fan_out = Self { catalog, ..Self::default() };
+        for broker in &registry.brokers {
+            fan_out.add_replicas(cmd, broker).await;
+        }
+        let mut known: OrdSet<_> = registry.brokers.iter().chain(&registry.others).map(|it| it.name.clone()).collect();
+        for namesrv in registry.namesrvs.clone() {
+            let departed = Invocation { namesrvs: vec![namesrv], ..cmd.without_notes() }.departed().await;
+            for name in departed.into_iter().filter(|name| known.insert(name.clone())) {
+                let reason = "it is down; start it, or retire it with `skylark retire`";
+                fan_out.miss(Target::broker(&name, &name, ""), CommandError::Failed(reason.into()));
+            }
+        }
+        Ok(Self { registry, ..fan_out })
     }
 
     /// Adds the brokers that share one broker name, and records those that should be registered but are not.
@@ -123,25 +138,17 @@ impl FanOut {
                 "the master is not registered; start it, or promote a slave"
             };
             self.miss(Target::broker(name, name, ""), CommandError::Failed(reason.into()));
-        } else if !is_raft {
-            // NameServers drop a slave as soon as it stops, so only the master's settings reveal that it exists.
-            let listed = settings["haSlaves"].as_str().unwrap_or_default();
-            let registered = broker.addresses.len() - 1;
-            if registered < expected_slaves(listed) {
-                let reason = format!(
-                    "the master has haSlaves={listed}, but the NameServers list {}; start the missing slave, or remove it from haSlaves",
-                    pluralize(registered, "slave")
-                );
-                self.miss(Target::broker(name, format!("a slave of {name}"), ""), CommandError::Failed(reason));
-            }
+        } else if let Some(fault) = missing_slaves(&settings, broker.addresses.len() - 1).filter(|_| !is_raft) {
+            let reason = format!("the master {fault}; {MISSING_SLAVE_REMEDY}");
+            self.miss(Target::broker(name, format!("a slave of {name}"), ""), CommandError::Failed(reason));
         }
     }
 
     /// Adds the NameServers that have their own users. They come last, so that a partly applied change of the caller's
     /// own account does not keep the caller from looking up the brokers.
-    pub(crate) async fn add_namesrvs(&mut self, cmd: &Invocation, user: &str) {
+    async fn add_namesrvs(&mut self, cmd: &Invocation, user: &str) {
         let mut has_users = false;
-        for address in std::mem::take(&mut self.namesrvs) {
+        for address in std::mem::take(&mut self.registry.namesrvs) {
             let probe = cmd.request_raw(&address, &Request::Auth(Auth::ListUsers { filter: Some(user) })).await;
             // The codes of a Skylark NameServer without users of its own, and of an Apache NameServer.
             let without_users = [Code::ILLEGAL_OPERATION, Code::REQUEST_CODE_NOT_SUPPORTED];
@@ -151,11 +158,11 @@ impl FanOut {
                     has_users = true;
                     self.targets.push(Target::namesrv(address));
                 }
-                Err(error) => self.failed_namesrvs.push((address, error)),
+                Err(error) => self.registry.failed_namesrvs.push((address, error)),
             }
         }
         // Assume that an unreachable NameServer is configured like the others.
-        for (address, error) in std::mem::take(&mut self.failed_namesrvs) {
+        for (address, error) in std::mem::take(&mut self.registry.failed_namesrvs) {
             if has_users {
                 self.miss(Target::namesrv(address), error);
             } else {
@@ -167,9 +174,9 @@ impl FanOut {
     }
 
     /// Replaces the targets that follow the catalog by its owner. Servers that are down are then no longer missed.
-    pub(crate) async fn use_catalog(&mut self, cmd: &Invocation, scope: Scope<'_>) -> Result<(), CommandError> {
-        let covers = |status: &CatalogStatus| status.shares_users || scope == Scope::Settings;
-        let Some(view) = self.catalog.clone().filter(|view| covers(&view.status)) else { return Ok(()) };
+    async fn use_catalog(mut self, cmd: &Invocation, scope: Scope<'_>) -> Result<Self, CommandError> {
+        let covers = |status: &CatalogStatus| status.shares_users && scope != Scope::Direct || scope == Scope::Settings;
+        let Some(view) = self.catalog.clone().filter(|view| covers(&view.status)) else { return Ok(self) };
         let mut following = Vec::new();
         let mut unreachable = Vec::new();
         let mut is_owner_foreign = false;
@@ -182,10 +189,10 @@ impl FanOut {
                     }
                     following.push(address.clone());
                 }
-                Err(CommandError::Failed(_)) => unreachable.push(address.clone()),
+                Err(CommandError::Unreachable(..)) => unreachable.push(address.clone()),
                 Ok(status) if view.is_foreign(&status) => is_owner_foreign |= view.owner_address() == Ok(address),
                 // The owner refuses the caller, which the plain request reveals.
-                _ if view.owner_address() == Ok(address) => return Ok(()),
+                _ if view.owner_address() == Ok(address) => return Ok(self),
                 _ => {}
             }
         }
@@ -193,13 +200,13 @@ impl FanOut {
             && let Ok(rows) = cmd.catalog_rows(&view, Some((Kind::User, user))).await
             && rows.iter().any(|row| row.overrides().next().is_some())
         {
-            return Ok(());
+            return Ok(self);
         }
         let is_following = |address: &&str| following.iter().any(|known| known == address);
         if let Some(owner) = view.master(view.owner()).filter(is_following) {
             self.writers.push(owner.into());
             // A NameServer keeps a deleted user that another cluster may have.
-            let is_shared = |target: &Target| !self.other_masters.is_empty() && target.broker.is_none();
+            let is_shared = |target: &Target| !self.registry.others.is_empty() && target.broker.is_none();
             let is_follower = |target: &mut Target| {
                 target.address != owner && following.contains(&target.address) && !is_shared(target)
             };
@@ -226,7 +233,7 @@ impl FanOut {
                 cmd.note(format!("{name} is unavailable, and gets the change from a NameServer when it returns; if that has restarted meanwhile, repeat the command"));
             }
         }
-        Ok(())
+        Ok(self)
     }
 
     /// Sends one request of the change to a target.
@@ -254,9 +261,21 @@ impl FanOut {
         Ok(results)
     }
 
-    /// Returns the target if a change needs no other server.
-    pub(crate) fn sole_target(&self) -> Option<&Target> {
-        self.targets.first().filter(|_| self.targets.len() == 1 && self.missed.is_empty())
+    /// Calls `apply` with the address of each target, and then [finishes](Self::finish) the change.
+    pub(crate) async fn run(
+        mut self,
+        cmd: &Invocation,
+        change: &str,
+        mut apply: impl AsyncFnMut(&Self, &str) -> Result<(), CommandError>,
+    ) -> Result<Vec<String>, CommandError> {
+        let mut reached = Vec::new();
+        for target in std::mem::take(&mut self.targets) {
+            match apply(&self, &target.address).await {
+                Ok(()) => reached.push(target.name),
+                Err(error) => self.miss(target, error),
+            }
+        }
+        self.finish(cmd, change, reached).await
     }
 
     /// Records that the change did not reach a server.
@@ -264,14 +283,14 @@ impl FanOut {
         self.missed.push((target, error));
     }
 
-    /// Waits for the followers of the catalog, and adds them to `reached`, the servers that have the change. Returns an
-    /// error that names the missed servers, if there are any. `change` describes the change.
+    /// Waits for the followers of the catalog, and returns them with `reached`, the other servers that have the change.
+    /// Fails if a server was missed. `change` describes the change.
     pub(crate) async fn finish(
         mut self,
         cmd: &Invocation,
         change: &str,
-        reached: &mut Vec<String>,
-    ) -> Result<(), CommandError> {
+        mut reached: Vec<String>,
+    ) -> Result<Vec<String>, CommandError> {
         if let Some(view) = self.catalog.as_ref().filter(|view| reached.iter().any(|name| name == view.owner())) {
             for Target { name, address, .. } in &self.followers {
                 if cmd.await_catalog(name, address, &view.cluster, self.version.get().unwrap_or(0)).await {
@@ -283,7 +302,7 @@ impl FanOut {
             return Err(self.missed.remove(0).1);
         }
         if self.missed.is_empty() {
-            return Ok(());
+            return Ok(reached);
         }
         let missed: Vec<String> =
             self.missed.iter().map(|(Target { name, .. }, error)| format!("Missed {name}: {error}.")).collect();
@@ -295,9 +314,14 @@ impl FanOut {
     }
 }
 
-/// Returns the minimum number of slaves that a master's `haSlaves` setting implies.
-pub fn expected_slaves(ha_slaves: &str) -> usize {
+pub(crate) const MISSING_SLAVE_REMEDY: &str = "start the missing slave, or remove it from haSlaves";
+
+/// Describes the fault if a master has fewer `registered` slaves than its `settings` imply. NameServers drop a slave as soon
+/// as it stops, so only `haSlaves` reveals that it exists.
+pub(crate) fn missing_slaves(settings: &Properties, registered: usize) -> Option<String> {
+    let listed = settings.get("haSlaves").filter(|listed| !listed.is_empty())?;
     // A network can contain any number of slaves, so it shows only that there is at least one.
-    let hosts: OrdSet<&str> = ha_slaves.split(';').filter(|entry| !entry.contains('/')).collect();
-    if ha_slaves.is_empty() { 0 } else { hosts.len().max(1) }
+    let hosts: OrdSet<&str> = listed.split(';').filter(|entry| !entry.contains('/')).collect();
+    (registered < hosts.len().max(1))
+        .then(|| format!("has haSlaves={listed}, but the NameServers list {}", pluralize(registered, "slave")))
 }

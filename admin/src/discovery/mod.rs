@@ -12,12 +12,15 @@ use skylark_core::wire::body::{BrokerData, ClusterInfo};
 use skylark_core::wire::request::{Namesrv, Request};
 
 use self::reads::route_request;
-use crate::{AdminResponse, CommandError, Invocation};
+use crate::{AdminResponse, CommandError, Invocation, Properties};
 
 /// The brokers that the NameServers list.
 #[derive(Default)]
 pub(crate) struct Registry {
+    /// The brokers of the selected cluster, sorted by name.
     pub brokers: Vec<BrokerData>,
+    /// The brokers of other clusters.
+    pub others: Vec<BrokerData>,
     /// The NameServers that responded.
     pub namesrvs: Vec<String>,
     /// The NameServers that did not respond or refused the request.
@@ -40,10 +43,6 @@ impl Departed {
         };
         Ok(response.json()?.as_array().into_iter().flatten().map(replica).collect())
     }
-
-    pub fn is_in(&self, cluster: Option<&str>) -> bool {
-        cluster.is_none_or(|cluster| self.cluster == cluster)
-    }
 }
 
 /// Returns the error for a command that found no broker in `cluster`, or no broker at all.
@@ -56,11 +55,24 @@ pub(crate) fn no_brokers(cluster: Option<&str>) -> CommandError {
 
 /// Returns whether a broker's settings are those of a Skylark Raft node, which gets users and settings from its leader.
 /// Apache's DLedger groups replicate neither, and only Skylark has `haSlaves`.
-pub(crate) fn is_raft_node(settings: &Value) -> bool {
-    settings["enableDLegerCommitLog"] == "true" && settings["haSlaves"].is_string()
+pub(crate) fn is_raft_node(settings: &Properties) -> bool {
+    is_enabled(settings, "enableDLegerCommitLog") && settings.contains_key("haSlaves")
+}
+
+pub(crate) fn is_enabled(settings: &Properties, key: &str) -> bool {
+    settings.get(key).is_some_and(|value| value == "true")
 }
 
 impl Invocation {
+    /// Returns the cluster that `-c` names.
+    pub(crate) fn cluster(&self) -> Option<&str> {
+        self.get("clusterName").or_else(|| self.get("cluster"))
+    }
+
+    pub(crate) fn selects(&self, cluster: &str) -> bool {
+        self.cluster().is_none_or(|selected| selected == cluster)
+    }
+
     /// Merges the brokers of all NameServers, because a restarted NameServer may not know every broker yet.
     pub(crate) async fn registry(&self) -> Result<Registry, CommandError> {
         let mut registry = Registry::default();
@@ -87,6 +99,8 @@ impl Invocation {
                 sort(&mut known.addresses);
             }
         }
+        registry.brokers.sort_by(|a, b| a.name.cmp(&b.name));
+        registry.others.extend(registry.brokers.extract_if(.., |broker| !self.selects(&broker.cluster)));
         if !registry.namesrvs.is_empty() {
             return Ok(registry);
         }
@@ -94,10 +108,10 @@ impl Invocation {
         Err(registry.failed_namesrvs.pop().map_or_else(no_address, |(_, error)| error))
     }
 
-    /// Returns the brokers that the first responding NameServer lists.
-    pub(crate) async fn clusters(&self) -> Result<ClusterInfo, CommandError> {
-        let response = self.request_namesrv(&Request::ClusterInfo).await?;
-        ClusterInfo::decode(&response.body).map_err(Into::into)
+    /// Returns the selected cluster's brokers, as the first responding NameServer lists them.
+    pub async fn listed_brokers(&self) -> Result<Vec<BrokerData>, CommandError> {
+        let brokers = ClusterInfo::decode(&self.request_namesrv(&Request::ClusterInfo).await?.body)?.brokers;
+        Ok(brokers.into_iter().filter(|broker| self.selects(&broker.cluster)).collect())
     }
 
     /// Returns the name and address of each target master: the broker given by `-b`, the masters of the cluster given
@@ -113,16 +127,14 @@ impl Invocation {
         if let Some(address) = self.get("brokerAddr").or_else(|| self.get("broker")) {
             return Ok((vec![(address.to_owned(), address.to_owned())], OrdSet::new()));
         }
-        let cluster_filter = self.get("clusterName").or_else(|| self.get("cluster"));
-        let mut brokers = self.clusters().await?.brokers;
-        brokers.retain(|broker| cluster_filter.is_none_or(|cluster| broker.cluster == cluster));
+        let brokers = self.listed_brokers().await?;
         let masters: Vec<_> = (brokers.iter())
             .filter_map(|broker| broker.master().map(|address| (broker.name.clone(), address.to_owned())))
             .collect();
         if masters.is_empty() {
-            return Err(no_brokers(cluster_filter));
+            return Err(no_brokers(self.cluster()));
         }
-        let known = brokers.into_iter().map(|broker| broker.name).chain(self.departed(cluster_filter).await);
+        let known = brokers.into_iter().map(|broker| broker.name).chain(self.departed().await);
         let absent = known.filter(|name| masters.iter().all(|(other, _)| other != name)).collect();
         Ok((masters, absent))
     }
@@ -146,20 +158,17 @@ impl Invocation {
         Ok(brokers)
     }
 
-    /// Returns the broker names of which a replica has left and is not retired. Apache's NameServer reports none.
-    pub(crate) async fn departed(&self, cluster: Option<&str>) -> Vec<String> {
+    /// Returns the selected cluster's broker names of which a replica has left and is not retired.
+    pub(crate) async fn departed(&self) -> Vec<String> {
         let response = self.request_namesrv(&Request::Namesrv(Namesrv::Departed)).await;
         let departed = response.and_then(|response| Departed::parse(&response)).unwrap_or_default();
-        departed.into_iter().filter(|it| it.is_in(cluster)).map(|it| it.name).collect()
+        departed.into_iter().filter(|it| self.selects(&it.cluster)).map(|it| it.name).collect()
     }
 
     /// Warns once about each of the `known` brokers that is not among those that a command has `reached`.
     pub(crate) fn note_absent(&self, known: &mut dyn Iterator<Item = &String>, reached: &[(String, String)]) {
         for name in known.filter(|name| reached.iter().all(|(other, _)| other != *name)) {
-            let note = format!("warning: broker {name} is down, so the result omits it");
-            if !self.notes.borrow().contains(&note) {
-                self.note(note);
-            }
+            self.note_once(format!("warning: broker {name} is down, so the result omits it"));
         }
     }
 }

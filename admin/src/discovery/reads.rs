@@ -1,7 +1,8 @@
 //! The reads that the mqadmin commands and the operator share. Each sends one request and decodes its response.
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 use skylark_core::record::Record;
+use skylark_core::sorted::sort;
 use skylark_core::time::Unix;
 use skylark_core::wire::body::{ConsumeStats, GroupConfig, GroupTable, TopicConfigTable, TopicList, TopicStats};
 use skylark_core::wire::codes::Code;
@@ -9,8 +10,7 @@ use skylark_core::wire::names::TOOLS_GROUP;
 use skylark_core::wire::request::{Admin, Group, Namesrv, PullMessage, QueueRef, Request, pull_flag};
 use skylark_core::wire::types::TopicConfig;
 
-use crate::Result;
-use crate::{CommandError, Invocation};
+use crate::{AdminResponse, CommandError, Invocation, Properties, Result};
 
 pub(crate) fn route_request(topic: &str) -> Request<'_> {
     Request::Route { topic, standard_json: true, zone: None }
@@ -49,12 +49,6 @@ pub fn parse_records(mut bytes: &[u8]) -> Result<Vec<Record<'_>>> {
     Ok(records)
 }
 
-/// Parses `key=value` lines into a JSON object.
-pub(crate) fn properties(text: &str) -> Map<String, Value> {
-    let lines = text.lines().filter_map(|line| line.split_once('='));
-    lines.map(|(key, value)| (key.to_owned(), Value::String(value.to_owned()))).collect()
-}
-
 /// Returns a consumer group's connections on one broker, or `None` if no consumer is connected to that broker.
 pub(crate) async fn connections(cmd: &Invocation, address: &str, group: &str) -> Result<Option<Value>, CommandError> {
     let response = cmd.request_raw(address, &Request::Admin(Admin::ConsumerConnections { group })).await?;
@@ -62,6 +56,14 @@ pub(crate) async fn connections(cmd: &Invocation, address: &str, group: &str) ->
         return Ok(None);
     }
     response.into_result()?.json().map(Some)
+}
+
+/// Returns the objects in a response body, which is an object, an array of objects, or empty.
+pub(crate) fn objects(response: &AdminResponse) -> Result<Vec<Value>> {
+    Ok(match if response.body.is_empty() { Value::Array(Vec::new()) } else { response.json()? } {
+        Value::Array(all) => all,
+        one => vec![one],
+    })
 }
 
 pub(crate) fn members(group_info: &Value) -> Vec<Value> {
@@ -81,14 +83,21 @@ pub(crate) fn subscription_conflict(group_info: &Value) -> Option<String> {
 }
 
 impl Invocation {
-    /// Returns the topics that the first responding NameServer lists.
-    pub(crate) async fn topic_names(&self) -> Result<Vec<String>> {
-        Ok(TopicList::decode(&self.request_namesrv(&Request::TopicList).await?.body)?.topics)
+    /// Returns the sorted topics that the first responding NameServer lists, in one cluster or in all.
+    pub async fn topic_names(&self, cluster: Option<&str>) -> Result<Vec<String>> {
+        let request =
+            cluster.map_or(Request::TopicList, |cluster| Request::Namesrv(Namesrv::ClusterTopics { cluster }));
+        let mut topics = TopicList::decode(&self.request_namesrv(&request).await?.body)?.topics;
+        sort(&mut topics);
+        Ok(topics)
     }
 
-    /// Returns a broker's settings as an object of strings.
-    pub async fn broker_settings(&self, address: &str) -> Result<Value> {
-        Ok(properties(&self.request(address, &Request::Admin(Admin::Config)).await?.text()).into())
+    pub async fn broker_settings(&self, address: &str) -> Result<Properties> {
+        Ok(self.request(address, &Request::Admin(Admin::Config)).await?.settings())
+    }
+
+    pub async fn runtime_info(&self, address: &str) -> Result<Properties> {
+        self.request(address, &Request::BrokerInfo).await?.key_values()
     }
 
     /// Returns a broker's traffic and events after `since`, and the state of its replicas.

@@ -1,30 +1,21 @@
 //! Admin commands for brokers and NameServers.
 
 use serde_json::{Map, Value, json};
-use skylark_core::wire::body::KeyValues;
 use skylark_core::wire::request::{Admin, Body, Namesrv, Request};
 
 use super::CommandOutput;
-use crate::discovery::reads::properties;
-use crate::{CommandError, Invocation, pluralize};
-
-async fn runtime_info(cmd: &Invocation, address: &str) -> Result<Map<String, Value>, CommandError> {
-    let response = cmd.request(address, &Request::BrokerInfo).await?;
-    let table = KeyValues::decode(&response.body)?;
-    Ok(table.entries.into_iter().map(|(key, value)| (key, Value::String(value))).collect())
-}
+use crate::json::Json as _;
+use crate::{CommandError, Invocation, Properties, pluralize};
 
 pub(super) async fn list(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
-    let info = cmd.clusters().await?;
-    let cluster_filter = cmd.get("clusterName");
     let mut rows = Vec::new();
-    for broker in info.brokers.iter().filter(|broker| cluster_filter.is_none_or(|cluster| broker.cluster == cluster)) {
+    for broker in cmd.listed_brokers().await? {
         for (id, address) in &broker.addresses {
-            let runtime = runtime_info(cmd, address).await?;
-            let text = |key: &str| runtime.get(key).and_then(Value::as_str).unwrap_or_default();
+            let runtime = cmd.runtime_info(address).await?;
+            let text = |key: &str| runtime.get(key).map_or("", String::as_str);
             let first = |key: &str| json!(text(key).split(' ').next().unwrap_or_default());
             let number = |key: &str| text(key).parse::<i64>().unwrap_or(0);
-            let names = vec![json!(broker.cluster), json!(broker.name), json!(id), json!(address)];
+            let names = row![broker.cluster, broker.name, id, address];
             let stats = if cmd.is_set("moreStats") {
                 let day = |kind: &str, from: &str, to: &str| {
                     json!(number(&format!("msg{kind}Total{to}")) - number(&format!("msg{kind}Total{from}")))
@@ -36,12 +27,7 @@ pub(super) async fn list(cmd: &Invocation) -> Result<CommandOutput, CommandError
                     day("Get", "TodayMorning", "TodayNow"),
                 ]
             } else {
-                vec![
-                    json!(text("brokerVersionDesc")),
-                    first("putTps"),
-                    first("getTransferredTps"),
-                    json!(text("commitLogDiskRatio")),
-                ]
+                row![text("brokerVersionDesc"), first("putTps"), first("getTransferredTps"), text("commitLogDiskRatio")]
             };
             rows.push(names.into_iter().chain(stats).collect());
         }
@@ -57,21 +43,21 @@ pub(super) async fn list(cmd: &Invocation) -> Result<CommandOutput, CommandError
 /// Returns what `read` finds on the only target master, or else an object with an entry for each.
 async fn by_master(
     cmd: &Invocation,
-    read: impl AsyncFn(&str) -> Result<Value, CommandError>,
+    read: impl AsyncFn(&str) -> Result<Properties, CommandError>,
 ) -> Result<CommandOutput, CommandError> {
     let masters = cmd.masters().await?;
     let mut by_broker = Map::new();
     if let [(_, address)] = &masters[..] {
-        return read(address).await.map(CommandOutput::Value);
+        return Ok(CommandOutput::Value(read(address).await?.to_json()));
     }
     for (name, address) in masters {
-        by_broker.insert(name, read(&address).await?);
+        by_broker.insert(name, read(&address).await?.to_json());
     }
     Ok(CommandOutput::Value(Value::Object(by_broker)))
 }
 
 pub(super) async fn status(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
-    by_master(cmd, async |address| Ok(runtime_info(cmd, address).await?.into())).await
+    by_master(cmd, async |address| cmd.runtime_info(address).await).await
 }
 
 pub(super) async fn broker_config(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
@@ -107,16 +93,16 @@ pub(super) async fn ha_status(cmd: &Invocation) -> Result<CommandOutput, Command
         let raft = &response["raft"];
         let members =
             raft["members"].as_array().map(|all| all.iter().map(format_member).collect::<Vec<_>>().join("; "));
-        let mut row = vec![
+        let mut row = row![
             master,
-            response["masterCommitLogMaxOffset"].clone(),
-            json!(slaves.len()),
-            response["inSyncSlaveNums"].clone(),
-            json!(max_lag),
-            raft["leader"].clone(),
-            raft["term"].clone(),
-            raft["toleratedFailures"].clone(),
-            json!(members),
+            response["masterCommitLogMaxOffset"],
+            slaves.len(),
+            response["inSyncSlaveNums"],
+            max_lag,
+            raft["leader"],
+            raft["term"],
+            raft["toleratedFailures"],
+            members
         ];
         row.truncate(columns.len());
         row
@@ -130,10 +116,7 @@ async fn leaderless_groups(cmd: &Invocation) -> Result<Vec<Value>, CommandError>
     if cmd.get("brokerAddr").is_some() {
         return Ok(responses);
     }
-    for broker in cmd.clusters().await?.brokers {
-        if broker.master().is_some() || cmd.get("clusterName").is_some_and(|cluster| cluster != broker.cluster) {
-            continue;
-        }
+    for broker in cmd.listed_brokers().await?.iter().filter(|broker| broker.master().is_none()) {
         for (_, address) in &broker.addresses {
             if let Ok(response) = cmd.request(address, &Request::Admin(Admin::HaStatus)).await {
                 responses.extend(response.json().ok().filter(|response: &Value| response["raft"].is_object()));
@@ -176,11 +159,7 @@ pub(super) async fn write_perm(cmd: &Invocation, wipe: bool) -> Result<CommandOu
     let mut rows = Vec::new();
     for address in &cmd.namesrvs {
         let response = cmd.send_change(address, &Request::Namesrv(request)).await?;
-        rows.push(vec![
-            json!(address),
-            json!(broker),
-            json!(response.and_then(|response| response.field).unwrap_or_default()),
-        ]);
+        rows.push(row![address, broker, response.and_then(|response| response.field).unwrap_or_default()]);
     }
     Ok(CommandOutput::Table(&["namesrv", "broker", "topics"], rows))
 }
@@ -202,7 +181,7 @@ pub(super) async fn namesrv_config(cmd: &Invocation) -> Result<CommandOutput, Co
     let mut by_address = Map::new();
     for address in &cmd.namesrvs {
         let response = cmd.request(address, &Request::Namesrv(Namesrv::Config)).await?;
-        by_address.insert(address.clone(), Value::Object(properties(&response.text())));
+        by_address.insert(address.clone(), response.settings().to_json());
     }
     Ok(CommandOutput::Value(Value::Object(by_address)))
 }

@@ -56,7 +56,7 @@ pub(super) async fn delete(cmd: &Invocation) -> Result<CommandOutput, CommandErr
     cmd.require_target()?;
     // A deletion in the catalog always removes the offsets.
     let selection = Selection::find(cmd, clean_offset).await?;
-    selection.cluster.remove_group(group, clean_offset).await;
+    selection.cluster.delete_group(group, clean_offset).await;
     let brokers = selection.finish()?;
     let suffix = if clean_offset {
         ""
@@ -97,22 +97,22 @@ pub(super) async fn progress(cmd: &Invocation) -> Result<CommandOutput, CommandE
         let mut rows = Vec::new();
         for (_, address) in brokers(cmd, group).await? {
             for (queue, entry) in cmd.consume_stats(&address, group, cmd.get("topicName")).await?.queues {
-                rows.push(vec![
-                    json!(queue.topic),
-                    json!(queue.broker),
-                    json!(queue.queue_id),
-                    json!(entry.broker),
-                    json!(entry.consumer),
-                    json!(entry.broker - entry.consumer),
-                    json!(entry.pull - entry.consumer),
-                    json!(entry.last_timestamp),
+                rows.push(row![
+                    queue.topic,
+                    queue.broker,
+                    queue.queue_id,
+                    entry.broker,
+                    entry.consumer,
+                    entry.broker - entry.consumer,
+                    entry.pull - entry.consumer,
+                    entry.last_timestamp
                 ]);
             }
         }
         let columns = &["topic", "broker", "queue", "brokerOffset", "groupOffset", "behind", "inFlight", "lastTime"];
         return Ok(CommandOutput::Table(columns, rows));
     }
-    let topics = cmd.topic_names().await?;
+    let topics = cmd.topic_names(None).await?;
     let groups: OrdSet<&str> = topics.iter().filter_map(|topic| topic.strip_prefix(RETRY_PREFIX)).collect();
     let mut rows = Vec::new();
     for group in groups {
@@ -130,7 +130,7 @@ pub(super) async fn progress(cmd: &Invocation) -> Result<CommandOutput, CommandE
             tps += stats.consume_tps;
             lag += stats.queues.iter().map(|(_, entry)| entry.broker - entry.consumer).sum::<i64>();
         }
-        rows.push(vec![json!(group), json!(clients.len()), message_model, json!(tps), json!(lag)]);
+        rows.push(row![group, clients.len(), message_model, tps, lag]);
     }
     Ok(CommandOutput::Table(&["group", "members", "model", "TPS", "behind"], rows))
 }
@@ -142,14 +142,14 @@ pub(super) async fn broker_stats(cmd: &Invocation) -> Result<CommandOutput, Comm
     let mut rows = Vec::new();
     for entry in table.entries {
         for (queue, offsets) in cmd.consume_stats(address, &entry.group, Some(&entry.topic)).await?.queues {
-            rows.push(vec![
-                json!(entry.topic),
-                json!(entry.group),
-                json!(queue.queue_id),
-                json!(offsets.broker),
-                json!(offsets.consumer),
-                json!(offsets.broker - offsets.consumer),
-                json!(offsets.last_timestamp),
+            rows.push(row![
+                entry.topic,
+                entry.group,
+                queue.queue_id,
+                offsets.broker,
+                offsets.consumer,
+                offsets.broker - offsets.consumer,
+                offsets.last_timestamp
             ]);
         }
     }
@@ -169,13 +169,7 @@ pub(super) async fn consumers(cmd: &Invocation) -> Result<CommandOutput, Command
 fn member_row(group: &str, member: &Value) -> Vec<Value> {
     let address = if member["clientAddr"].is_null() { &member["remoteIP"] } else { &member["clientAddr"] };
     let address = address.as_str().unwrap_or_default().trim_start_matches('/');
-    vec![
-        json!(group),
-        member["clientId"].clone(),
-        json!(address),
-        member["language"].clone(),
-        member["version"].clone(),
-    ]
+    row![group, member["clientId"], address, member["language"], member["version"]]
 }
 
 const MEMBER_COLUMNS: &[&str] = &["group", "client", "address", "language", "version"];
@@ -298,7 +292,7 @@ pub(super) async fn reset(cmd: &Invocation, to_end: bool) -> Result<CommandOutpu
     for (broker, address) in brokers {
         let Some(response) = cmd.send_change(&address, &Request::Admin(request)).await? else { continue };
         for (queue, offset) in queue_offsets(&response.body)? {
-            rows.push(vec![json!(broker), json!(queue.queue_id), json!(offset)]);
+            rows.push(row![broker, queue.queue_id, offset]);
         }
     }
     Ok(CommandOutput::Table(&["broker", "queue", "offset"], rows))

@@ -40,14 +40,9 @@ fn decode_records(bytes: &[u8]) -> Result<Vec<Value>, CommandError> {
 pub(super) async fn by_id(cmd: &Invocation, offset_ids: bool) -> Result<CommandOutput, CommandError> {
     let id = cmd.require("msgId")?;
     if offset_ids && let Some((host, position)) = parse_offset_id(id) {
-        let is_registered = cmd
-            .clusters()
-            .await?
-            .brokers
-            .iter()
-            .any(|broker| broker.addresses.iter().any(|(_, address)| *address == host.to_string()));
+        let brokers = cmd.listed_brokers().await?;
         // A message ID can contain any address, so contact the host only if it is a registered broker.
-        if is_registered {
+        if brokers.iter().flat_map(|broker| &broker.addresses).any(|(_, address)| *address == host.to_string()) {
             let response =
                 cmd.request(&host.to_string(), &Request::ViewMessage { position: position.0 as i64 }).await?;
             return Ok(CommandOutput::Value(decode_records(&response.body)?.into_iter().next().unwrap_or(Value::Null)));

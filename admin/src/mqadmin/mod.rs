@@ -1,5 +1,10 @@
 //! The mqadmin commands. Each parses Apache's flags, and presents its result in Apache's format.
 
+/// Builds a row of a [`CommandOutput::Table`].
+macro_rules! row {
+    ($($cell:expr),* $(,)?) => { vec![$(serde_json::json!($cell)),*] };
+}
+
 mod cluster;
 mod commands;
 mod groups;

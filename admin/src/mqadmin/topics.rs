@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::time::Unix;
-use skylark_core::wire::body::TopicRoute;
+use skylark_core::wire::body::{TopicRoute, topic_groups};
 use skylark_core::wire::request::{Admin, Boundary, QueueRef, Request};
 use skylark_core::wire::types::{TopicConfig, plain_config};
 
@@ -13,17 +13,9 @@ use crate::operator::topic::{DEFAULT_QUEUES, READ_WRITE};
 use crate::operator::{TopicChange, TopicUpdate};
 use crate::{CommandError, CommandOutput, Invocation, pluralize, unreadable_queues_warning};
 
-async fn names(cmd: &Invocation) -> Result<Vec<String>, CommandError> {
-    let mut topics = cmd.topic_names().await?;
-    topics.sort();
-    Ok(topics)
-}
-
 /// Returns the consumer groups that consume the topic on one broker.
 async fn groups(cmd: &Invocation, address: &str, topic: &str) -> Result<Vec<String>, CommandError> {
-    let response = cmd.request(address, &Request::Admin(Admin::TopicGroups { topic })).await?.json()?;
-    let groups = response["groupList"].as_array().cloned().unwrap_or_default();
-    Ok(groups.iter().filter_map(Value::as_str).map(ToOwned::to_owned).collect())
+    Ok(topic_groups(&cmd.request(address, &Request::Admin(Admin::TopicGroups { topic })).await?.body)?)
 }
 
 async fn route_of(cmd: &Invocation, topic: &str) -> Result<TopicRoute, CommandError> {
@@ -31,7 +23,7 @@ async fn route_of(cmd: &Invocation, topic: &str) -> Result<TopicRoute, CommandEr
 }
 
 pub(super) async fn list(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
-    let topics = names(cmd).await?;
+    let topics = cmd.topic_names(None).await?;
     if !cmd.is_set("clusterModel") {
         return Ok(CommandOutput::Value(json!(topics)));
     }
@@ -44,7 +36,7 @@ pub(super) async fn list(cmd: &Invocation) -> Result<CommandOutput, CommandError
             group_names.extend(groups(cmd, address, &topic).await?);
         }
         let groups = group_names.into_iter().collect::<Vec<_>>().join(" ");
-        rows.extend(clusters.iter().map(|cluster| vec![json!(cluster), json!(topic), json!(groups)]));
+        rows.extend(clusters.iter().map(|cluster| row![cluster, topic, groups]));
     }
     Ok(CommandOutput::Table(&["cluster", "topic", "groups"], rows))
 }
@@ -57,13 +49,13 @@ pub(super) async fn route(cmd: &Invocation) -> Result<CommandOutput, CommandErro
         let addresses = broker.map(|data| {
             data.addresses.iter().map(|(id, address)| format!("{id}={address}")).collect::<Vec<_>>().join(" ")
         });
-        rows.push(vec![
-            json!(broker.map(|data| &data.cluster)),
-            json!(queues.broker),
-            json!(addresses.unwrap_or_default()),
-            json!(queues.read_queues),
-            json!(queues.write_queues),
-            json!(queues.perm),
+        rows.push(row![
+            broker.map(|data| &data.cluster),
+            queues.broker,
+            addresses.unwrap_or_default(),
+            queues.read_queues,
+            queues.write_queues,
+            queues.perm
         ]);
     }
     Ok(CommandOutput::Table(&["cluster", "broker", "addresses", "readQueues", "writeQueues", "perm"], rows))
@@ -81,13 +73,7 @@ pub(super) async fn status(cmd: &Invocation) -> Result<CommandOutput, CommandErr
     let mut rows = Vec::new();
     for (_, address) in cmd.topic_masters(topic).await? {
         for (queue, range) in cmd.topic_stats(&address, topic).await?.queues {
-            let mut row = vec![
-                json!(queue.broker),
-                json!(queue.queue_id),
-                json!(range.min),
-                json!(range.max),
-                json!(range.last_update),
-            ];
+            let mut row = row![queue.broker, queue.queue_id, range.min, range.max, range.last_update];
             if let Some(timestamp) = timestamp {
                 let queue = QueueRef { topic, queue_id: queue.queue_id };
                 let request =
@@ -205,7 +191,7 @@ async fn statistic(cmd: &Invocation, address: &str, name: &str, key: &str) -> Re
 pub(super) async fn stats_all(cmd: &Invocation) -> Result<CommandOutput, CommandError> {
     let topics = match cmd.get("topic") {
         Some(topic) => vec![topic.to_owned()],
-        None => names(cmd).await?,
+        None => cmd.topic_names(None).await?,
     };
     let mut rows = Vec::new();
     for topic in topics.iter().filter(|topic| !topic.starts_with("%RETRY%") && !topic.starts_with("%DLQ%")) {
@@ -216,14 +202,14 @@ pub(super) async fn stats_all(cmd: &Invocation) -> Result<CommandOutput, Command
             }
             let groups = groups(cmd, &address, topic).await?;
             if groups.is_empty() {
-                rows.push(vec![json!(topic), json!(""), json!(0), tps.clone(), json!(0.0), day.clone(), json!(0)]);
+                rows.push(row![topic, "", 0, tps, 0.0, day, 0]);
             }
             for group in groups {
                 let key = format!("{topic}@{group}");
                 let [out, out_day] = statistic(cmd, &address, "GROUP_GET_NUMS", &key).await?;
                 let stats = cmd.consume_stats(&address, &group, Some(topic)).await?;
                 let lag: i64 = stats.queues.iter().map(|(_, offsets)| offsets.broker - offsets.consumer).sum();
-                rows.push(vec![json!(topic), json!(group), json!(lag), tps.clone(), out, day.clone(), out_day]);
+                rows.push(row![topic, group, lag, tps, out, day, out_day]);
             }
         }
     }
@@ -243,8 +229,9 @@ pub(super) async fn queue(cmd: &Invocation) -> Result<CommandOutput, CommandErro
     let response = cmd.request(&address, &Request::Admin(request)).await?.json()?;
     let min = response["minQueueIndex"].as_i64().unwrap_or(0);
     let entries = response["queueData"].as_array().cloned().unwrap_or_default();
-    let rows = entries.iter().zip(index.max(min)..).map(|(entry, at)| {
-        vec![json!(at), entry["physicOffset"].clone(), entry["physicSize"].clone(), entry["tagsCode"].clone()]
-    });
+    let rows = entries
+        .iter()
+        .zip(index.max(min)..)
+        .map(|(entry, at)| row![at, entry["physicOffset"], entry["physicSize"], entry["tagsCode"]]);
     Ok(CommandOutput::Table(&["index", "position", "size", "tagsCode"], rows.collect()))
 }

@@ -4,25 +4,16 @@ use serde_json::{Value, json};
 use skylark_core::wire::request::{Auth, Body, Request};
 
 use super::CommandOutput;
+use crate::discovery::reads::objects;
 use crate::operator::{UserChange, UserSettings};
 use crate::{CommandError, Invocation};
 
 const USER_COLUMNS: &[&str] = &["broker", "userName", "userType", "userStatus"];
 const ACL_COLUMNS: &[&str] = &["broker", "subject", "policyType", "resource", "actions", "sourceIps", "decision"];
 
+/// Creates, updates or deletes a user or an ACL.
 pub(super) async fn change(cmd: &Invocation, name: &str) -> Result<CommandOutput, CommandError> {
-    let servers = change_servers(cmd, name).await?.join(", ");
-    Ok(CommandOutput::Done(format!("{name} {}: done on {servers}", subject(cmd, name)?)))
-}
-
-/// Returns the user or ACL subject that the command `name` changes.
-fn subject<'a>(cmd: &'a Invocation, name: &str) -> Result<&'a str, CommandError> {
-    cmd.require(if name.ends_with("User") { "username" } else { "subject" })
-}
-
-/// Creates, updates or deletes a user or an ACL, and returns the names of the servers that have the change.
-async fn change_servers(cmd: &Invocation, name: &str) -> Result<Vec<String>, CommandError> {
-    let target = subject(cmd, name)?;
+    let target = cmd.require(if name.ends_with("User") { "username" } else { "subject" })?;
     let settings =
         UserSettings { password: cmd.get("password"), kind: cmd.get("userType"), status: cmd.get("userStatus") };
     let list = |key: &str| {
@@ -35,18 +26,17 @@ async fn change_servers(cmd: &Invocation, name: &str) -> Result<Vec<String>, Com
         json!({ "policies": [{ "policyType": "Custom", "entries": resources.iter().map(entry).collect::<Vec<_>>() }] });
     let policies = policies.to_string();
     let policies = Body(policies.as_bytes());
-    let requests = match name {
-        "createUser" => return cmd.change_user(target, UserChange::Create(settings)).await,
-        "updateUser" => return cmd.change_user(target, UserChange::Update(settings)).await,
-        "deleteUser" => return cmd.change_user(target, UserChange::Delete).await,
-        "createAcl" => vec![Auth::CreateAcl { subject: target, policies }],
-        "updateAcl" => vec![Auth::UpdateAcl { subject: target, policies }],
-        _ if resources.is_empty() => vec![Auth::DeleteAcl { subject: target, kind: None, resource: None }],
-        _ => {
-            resources.iter().map(|item| Auth::DeleteAcl { subject: target, kind: None, resource: Some(item) }).collect()
-        }
+    let delete = |resource| Auth::DeleteAcl { subject: target, kind: None, resource };
+    let servers = match name {
+        "createUser" => cmd.change_user(target, UserChange::Create(settings)).await,
+        "updateUser" => cmd.change_user(target, UserChange::Update(settings)).await,
+        "deleteUser" => cmd.change_user(target, UserChange::Delete).await,
+        "createAcl" => cmd.change_access(name, target, &[Auth::CreateAcl { subject: target, policies }]).await,
+        "updateAcl" => cmd.change_access(name, target, &[Auth::UpdateAcl { subject: target, policies }]).await,
+        _ if resources.is_empty() => cmd.change_access(name, target, &[delete(None)]).await,
+        _ => cmd.change_access(name, target, &Vec::from_iter(resources.iter().map(|it| delete(Some(it))))).await,
     };
-    cmd.change_access(name, target, &requests).await
+    Ok(CommandOutput::Done(format!("{name} {target}: done on {}", servers?.join(", "))))
 }
 
 /// Shows one user, or lists all users.
@@ -55,9 +45,7 @@ pub(super) async fn users(cmd: &Invocation) -> Result<CommandOutput, CommandErro
         Some(name) => Auth::GetUser { name },
         None => Auth::ListUsers { filter: cmd.get("filter") },
     };
-    let row = |broker: &str, user: Value| {
-        vec![vec![json!(broker), user["username"].clone(), user["userType"].clone(), user["userStatus"].clone()]]
-    };
+    let row = |broker: &str, user: Value| vec![row![broker, user["username"], user["userType"], user["userStatus"]]];
     Ok(CommandOutput::Table(USER_COLUMNS, rows(cmd, request, row).await?))
 }
 
@@ -77,19 +65,9 @@ pub(super) async fn acls(cmd: &Invocation, single: bool) -> Result<CommandOutput
         let mut rows = Vec::new();
         for policy in acl["policies"].as_array().into_iter().flatten() {
             for entry in policy["entries"].as_array().into_iter().flatten() {
-                let actions = text(&entry["actions"]);
-                let source_ips = text(&entry["sourceIps"]);
-                let kind = policy["policyType"].clone();
-                let resource = entry["resource"].clone();
-                rows.push(vec![
-                    json!(broker),
-                    subject.clone(),
-                    kind,
-                    resource,
-                    actions,
-                    source_ips,
-                    entry["decision"].clone(),
-                ]);
+                let [actions, source_ips] = ["actions", "sourceIps"].map(|key| text(&entry[key]));
+                let kind = &policy["policyType"];
+                rows.push(row![broker, subject, kind, entry["resource"], actions, source_ips, entry["decision"]]);
             }
         }
         rows
@@ -97,8 +75,7 @@ pub(super) async fn acls(cmd: &Invocation, single: bool) -> Result<CommandOutput
     Ok(CommandOutput::Table(ACL_COLUMNS, rows(cmd, request, row).await?))
 }
 
-/// Sends `request` to each target broker and builds table rows from the responses. A response body is an object, an
-/// array of objects, or empty.
+/// Sends `request` to each target broker and builds table rows from the responses.
 async fn rows(
     cmd: &Invocation,
     request: Auth<'_>,
@@ -106,9 +83,7 @@ async fn rows(
 ) -> Result<Vec<Vec<Value>>, CommandError> {
     let mut rows = Vec::new();
     for (broker, address) in cmd.masters().await? {
-        let response = cmd.request(&address, &Request::Auth(request)).await?;
-        let found = if response.body.is_empty() { Value::Array(Vec::new()) } else { response.json()? };
-        let found = if let Value::Array(all) = found { all } else { vec![found] };
+        let found = objects(&cmd.request(&address, &Request::Auth(request)).await?)?;
         rows.extend(found.into_iter().flat_map(|item| row(&broker, item)));
     }
     Ok(rows)

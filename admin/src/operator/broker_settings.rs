@@ -4,8 +4,8 @@ use skylark_core::wire::request::{Admin, Body, Request};
 
 use super::{Cluster, Result};
 use crate::Invocation;
-use crate::discovery::fan_out::{FanOut, Scope};
-use crate::discovery::reads::properties;
+use crate::discovery::fan_out::FanOut;
+use crate::transport::parse_properties;
 
 #[derive(Clone, Debug)]
 pub struct BrokerSetting {
@@ -17,23 +17,14 @@ pub struct BrokerSetting {
 }
 
 impl Cluster {
-    /// Changes settings on all brokers. Returns the running brokers, which have the change.
-    pub async fn set_broker_settings(&self, changes: &[(String, String)]) -> Result<Vec<String>> {
-        self.cmd.set_broker_settings(changes).await
-    }
-
     /// Returns the settings that are in force on each broker.
     pub async fn broker_settings(&self) -> Vec<BrokerSetting> {
         let request = Request::Admin(Admin::Config);
         let mut settings = Vec::new();
         for (broker, response) in self.on_each(async |broker| self.request(broker, &request).await).await {
-            let sources = response.field.as_deref().map(properties);
-            for (key, value) in properties(&response.text()) {
-                let source = match &sources {
-                    Some(sources) => sources.get(&key).and_then(|source| source.as_str()).unwrap_or("default"),
-                    None => "unknown",
-                };
-                let value = value.as_str().unwrap_or_default().into();
+            let sources = response.field.as_deref().map(parse_properties);
+            for (key, value) in response.settings() {
+                let source = sources.as_ref().map_or("unknown", |all| all.get(&key).map_or("default", String::as_str));
                 settings.push(BrokerSetting { broker: broker.name.clone(), key, value, source: source.into() });
             }
         }
@@ -47,17 +38,10 @@ impl Invocation {
         let lines: Vec<_> = changes.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
         let text = lines.concat();
         let request = Request::Admin(Admin::UpdateConfig { properties: Body(text.as_bytes()) });
-        let mut fan_out = FanOut::to_brokers(self).await?;
-        let mut reached = Vec::new();
-        fan_out.use_catalog(self, Scope::Settings).await?;
-        for target in std::mem::take(&mut fan_out.targets) {
-            match fan_out.send(self, &target.address, &request).await {
-                Ok(()) => reached.push(target.name),
-                Err(error) => fan_out.miss(target, error),
-            }
-        }
         let keys: Vec<_> = changes.iter().map(|(key, _)| &**key).collect();
-        fan_out.finish(self, &format!("the change of {}", keys.join(", ")), &mut reached).await?;
+        let change = format!("the change of {}", keys.join(", "));
+        let send = async |fan_out: &FanOut, address: &str| fan_out.send(self, address, &request).await;
+        let reached = FanOut::for_settings(self).await?.run(self, &change, send).await?;
         for (key, value) in changes {
             if key == "fileReservedTime" && value != "default" || key == "cleanFileForciblyEnable" && value == "true" {
                 self.note(format!(

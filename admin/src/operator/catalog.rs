@@ -2,8 +2,6 @@
 //!
 //! A running broker gets such a change directly, because it enforces its own limits and registers its own routes.
 
-use std::sync::Arc;
-
 use skylark_core::wire::body::catalog::{CatalogStatus, Entry, Kind, Row, Text};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::{Body, CatalogRequest, Namesrv, Request};
@@ -86,11 +84,6 @@ impl Cluster {
         Ok(join_all(copies).await)
     }
 
-    /// Returns the items that differ between brokers.
-    pub async fn catalog_overrides(&self, view: &CatalogView) -> Result<Vec<Arc<Row>>> {
-        self.cmd.catalog_rows(view, None).await
-    }
-
     /// Makes `broker` the owner of the catalog.
     pub async fn assign_catalog(&self, view: &CatalogView, broker: &str) -> Result<()> {
         let address = self.master_address(broker)?;
@@ -102,7 +95,7 @@ impl Cluster {
         if let Some(problem) = copy.problem(&view.status).or_else(|| is_retired.then(|| "it is retired".into())) {
             return Err(CommandError::Failed(format!("{broker} cannot own the catalog: {problem}")));
         }
-        self.write_catalog(address, &Request::Catalog(CatalogRequest::Assign { join: None })).await
+        self.write_catalog(address, &[Request::Catalog(CatalogRequest::Assign { join: None })]).await
     }
 
     /// Makes a broker with another catalog follow the cluster's.
@@ -120,7 +113,8 @@ impl Cluster {
 
     /// Gives all brokers the user, group or setting that `broker` has.
     pub async fn unify(&self, view: &CatalogView, kind: &str, name: &str, broker: &str) -> Result<()> {
-        self.write_catalog(view.owner_address()?, &Request::Catalog(CatalogRequest::Unify { kind, name, broker })).await
+        self.write_catalog(view.owner_address()?, &[Request::Catalog(CatalogRequest::Unify { kind, name, broker })])
+            .await
     }
 
     /// If `broker` owns the catalog, gives that role to its [successor](CatalogView::successor).
@@ -138,7 +132,7 @@ impl Cluster {
             return Ok(());
         };
         let address = view.owner_address()?;
-        self.write_catalog(address, &Request::Namesrv(Namesrv::ForgetBroker { broker })).await
+        self.write_catalog(address, &[Request::Namesrv(Namesrv::ForgetBroker { broker })]).await
     }
 
     fn master_address(&self, name: &str) -> Result<&str> {
@@ -176,20 +170,15 @@ impl Cluster {
 
     async fn write_or_record(&self, view: &CatalogView, request: &Request<'_>) -> bool {
         let Some(owner) = self.record(CATALOG, view.owner_address()) else { return false };
-        let is_done = self.record(CATALOG, self.write_catalog(owner, request).await).is_some();
+        let is_done = self.record(CATALOG, self.write_catalog(owner, std::slice::from_ref(request)).await).is_some();
         for name in view.absent().filter(|_| is_done) {
             self.cmd.note_catch_up(name);
         }
         is_done
     }
 
-    /// Sends a change to the owner, and waits until the NameServers and the masters have it.
-    async fn write_catalog(&self, owner: &str, request: &Request<'_>) -> Result<()> {
-        self.write_all_to_catalog(owner, std::slice::from_ref(request)).await
-    }
-
-    /// Like [`Self::write_catalog`], for independent changes that the owner can save together.
-    pub(super) async fn write_all_to_catalog(&self, owner: &str, requests: &[Request<'_>]) -> Result<()> {
+    /// Sends independent changes to the owner, and waits until the NameServers and the masters have them.
+    pub(super) async fn write_catalog(&self, owner: &str, requests: &[Request<'_>]) -> Result<()> {
         let (results, version) = self.cmd.change_catalog(owner, requests).await?;
         results.into_iter().collect::<Result<()>>()?;
         let cluster = self.registered.first().map_or("", |broker| &broker.cluster);

@@ -47,6 +47,44 @@ pub struct DeadLetterQueue {
     pub last_stored_at: i64,
 }
 
+/// The numbers of dead letters in some queues.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DeadLetterCount {
+    pub total: u64,
+    pub pending: u64,
+    pub dismissed: u64,
+    /// The store time of the newest one in Unix milliseconds, or 0 if it is unknown.
+    pub last_stored_at: i64,
+}
+
+impl DeadLetterCount {
+    pub fn of(queues: &[DeadLetterQueue]) -> Self {
+        queues.iter().fold(Self::default(), Self::add)
+    }
+
+    pub fn by_group(queues: &[DeadLetterQueue]) -> OrdMap<String, Self> {
+        let mut groups = OrdMap::<String, Self>::new();
+        for queue in queues {
+            let count = groups.entry(queue.group.clone()).or_default();
+            *count = count.add(queue);
+        }
+        groups
+    }
+
+    pub fn resent(&self) -> u64 {
+        self.total - self.pending - self.dismissed
+    }
+
+    fn add(self, queue: &DeadLetterQueue) -> Self {
+        Self {
+            total: self.total + queue.select(true).count(),
+            pending: self.pending + queue.select(false).count(),
+            dismissed: self.dismissed + Selection { queue, offsets: queue.dismissed.clone() }.count(),
+            last_stored_at: self.last_stored_at.max(queue.last_stored_at),
+        }
+    }
+}
+
 /// Some of the dead letters in one queue.
 #[derive(Clone, Debug)]
 pub struct Selection<'a> {
@@ -189,21 +227,16 @@ impl Cluster {
         let queues = self.on_each(async |broker| {
             let topics = match group {
                 Some(group) => vec![format!("{DLQ_PREFIX}{group}")],
-                None => self.all_topic_configs(broker).await?.into_iter().map(|config| config.name).collect(),
+                None => self.cmd.topic_configs(&broker.address).await?.into_iter().map(|config| config.name).collect(),
             };
             self.broker_dead_letter_queues(broker, &topics).await
         });
         queues.await.into_iter().flat_map(|(_, queues)| queues).collect()
     }
 
-    /// Returns the nonempty dead-letter queues of all groups, for callers that poll. It takes the topic names from a
-    /// NameServer, which sends far less data than the brokers' topic tables, but learns of a new topic slightly later.
-    pub async fn routed_dead_letter_queues(&self) -> Result<Vec<DeadLetterQueue>> {
-        let topics = self.cmd.topic_names().await?;
-        Ok(self.dead_letter_queues_in(&topics).await)
-    }
-
-    pub(crate) async fn dead_letter_queues_in(&self, topics: &[String]) -> Vec<DeadLetterQueue> {
+    /// Returns the nonempty dead-letter queues among `topics`. Callers that poll take the names from a NameServer, which sends
+    /// far less data than the brokers' topic tables.
+    pub async fn dead_letter_queues_in(&self, topics: &[String]) -> Vec<DeadLetterQueue> {
         let queues = self.on_each(async |broker| self.broker_dead_letter_queues(broker, topics).await);
         queues.await.into_iter().flat_map(|(_, queues)| queues).collect()
     }

@@ -7,9 +7,8 @@ use skylark_core::auth::Users;
 use skylark_core::text_encoding::{HAS_ZERO_BYTES, escape_line};
 use skylark_core::wire::names::is_name_char;
 
-use super::normalize_resource;
 use super::unique_keys::UniqueKeys;
-use super::user::ACTIONS;
+use super::{normalize_resource, parse_action};
 use crate::CommandError;
 use crate::topic_attributes::{MESSAGE_TYPES, named_attributes, parse_minutes, parse_retention, parse_retention_size};
 
@@ -123,12 +122,9 @@ fn parse_user(user: &Field<'_>, variables: Variables<'_>) -> Parsed<UserDefiniti
 }
 
 fn parse_policy(user: &str, entry: &Field<'_>, is_allowed: bool) -> Parsed<Policy> {
-    let action = |value: &Value| {
-        let name = value.as_str()?;
-        ACTIONS.into_iter().chain(["All"]).find(|known| known.eq_ignore_ascii_case(name)).map(String::from)
-    };
-    let actions: Vec<_> = (entry.value.as_array().and_then(|list| list.iter().map(action).collect()))
-        .ok_or_else(|| entry.error(&format!("expected a list of actions from {} and All", ACTIONS.join(", "))))?;
+    let list = entry.value.as_array().map_or(std::slice::from_ref(&Value::Null), Vec::as_slice);
+    let actions = list.iter().map(|action| parse_action(action.as_str().unwrap_or_default()));
+    let actions: Vec<_> = actions.collect::<Parsed<_>>().map_err(|reason| entry.error(&reason))?;
     // Apply the servers' own checks before anything changes.
     let acl =
         json!({ "policies": [{ "entries": [{ "resource": entry.name, "actions": actions, "decision": "Allow" }] }] });

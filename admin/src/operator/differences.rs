@@ -16,9 +16,7 @@ use skylark_core::wire::names::{BRIDGE_GROUP_PREFIX, HOLD_ATTRIBUTE, held_topics
 use skylark_core::wire::types::TopicConfig;
 
 use super::topic::{is_lite, lite_since, settings_of};
-use super::{
-    Cluster, Failure, GroupState, Result, Server, ServerRole, User, has_paused_keys, is_system_topic, join_all,
-};
+use super::{Failure, GroupState, Result, Server, ServerRole, User, has_paused_keys, is_system_topic, join_all};
 use crate::Invocation;
 
 /// The property that says whether a server has a user.
@@ -89,13 +87,6 @@ impl fmt::Display for Difference {
         }
         let values: Vec<_> = self.values.iter().map(|(value, on)| format!("{value} on {}", on.join(", "))).collect();
         write!(f, "{noun} {name}: {} is {}", self.property, values.join(", but "))
-    }
-}
-
-impl Cluster {
-    /// Compares the running servers of the cluster.
-    pub async fn compare(&self) -> Result<Comparison> {
-        Ok(self.cmd.compare(&self.servers().await?).await)
     }
 }
 

@@ -73,6 +73,14 @@ pub struct QueueReset {
     pub to: i64,
 }
 
+impl QueueReset {
+    /// Returns the number of messages that the resets replay, and the number that they skip.
+    pub fn count_moves(queues: &[Self]) -> (i64, i64) {
+        let sum = |sign: i64| queues.iter().map(|queue| ((queue.to - queue.from) * sign).max(0)).sum();
+        (sum(-1), sum(1))
+    }
+}
+
 impl Member {
     /// Reads a client from a broker's response, which has its address in the field `address_key`.
     fn new(client: &Value, address_key: &str) -> Self {
@@ -142,7 +150,7 @@ impl Cluster {
     /// Returns all consumer groups except system groups, sorted by name.
     pub async fn groups(&self) -> Vec<GroupState> {
         let mut groups: OrdMap<String, OrdMap<String, GroupConfig>> = OrdMap::new();
-        for (broker, configs) in self.on_each(async |broker| self.group_configs(broker).await).await {
+        for (broker, configs) in self.on_each(async |broker| self.cmd.group_configs(&broker.address).await).await {
             for config in configs.into_iter().filter(|config| !is_system_group(&config.name)) {
                 groups.entry(config.name.clone()).or_default().insert(broker.name.clone(), config);
             }
@@ -159,7 +167,7 @@ impl Cluster {
     /// Returns one consumer group. The settings are omitted if the user may not list groups, because a request for the
     /// settings of one group would create that group.
     pub async fn group(&self, name: &str) -> GroupState {
-        let configs = self.on_each(async |broker| match self.group_configs(broker).await {
+        let configs = self.on_each(async |broker| match self.cmd.group_configs(&broker.address).await {
             Err(CommandError::Refused(Code::NO_PERMISSION, ..)) => Ok(None),
             configs => Ok(configs?.into_iter().find(|config| config.name == name)),
         });
@@ -206,10 +214,6 @@ impl Cluster {
         state.queues.extend(uncommitted.into_iter().flat_map(|(_, queues)| queues));
         state.queues.sort_by_cached_key(|at| (at.is_retry(), at.topic.clone(), at.broker.clone(), at.queue));
         state
-    }
-
-    pub(super) async fn group_configs(&self, broker: &Broker) -> Result<Vec<GroupConfig>> {
-        self.cmd.group_configs(&broker.address).await
     }
 
     /// Returns a group's position in each queue of a topic.
@@ -374,21 +378,15 @@ impl Cluster {
         reports.await.into_iter().any(|(_, is_running)| is_running)
     }
 
-    /// Deletes a group with its offsets, retries and dead letters. The group itself goes last, so that an incomplete
-    /// deletion can be repeated.
-    pub async fn delete_group(&self, group: &str) {
-        self.remove_group(group, true).await;
-    }
-
-    /// Like [`Self::delete_group`], but keeps the group's offsets unless `clean_offset` is set.
-    pub(crate) async fn remove_group(&self, group: &str, clean_offset: bool) {
+    /// Deletes a group with its retries and dead letters, and with its offsets if `clean_offset` is set. The group itself
+    /// goes last, so that an incomplete deletion can be repeated.
+    pub async fn delete_group(&self, group: &str, clean_offset: bool) {
         let request = Request::Group(Group::Delete { group, clean_offset });
         if !self.delete_on_absent(Kind::Group, group, &request).await {
             return;
         }
         self.delete_topics(&[&format!("{RETRY_PREFIX}{group}"), &format!("{DLQ_PREFIX}{group}")]).await;
-
-        self.on_each(async |broker| self.change(broker, &request).await).await;
+        self.change_all(&request).await;
     }
 }
 

@@ -85,8 +85,9 @@ impl Cluster {
     /// Computes the effect of `change` on each broker. A broker without the group is left out unless `create` is set,
     /// in which case it starts from the group's settings on another broker, or else from the defaults.
     pub async fn plan_group_change(&self, group: &str, change: &GroupChange, create: bool) -> Vec<GroupUpdate> {
-        let find =
-            async |broker: &Broker| Ok(self.group_configs(broker).await?.into_iter().find(|at| at.name == group));
+        let find = async |broker: &Broker| {
+            Ok(self.cmd.group_configs(&broker.address).await?.into_iter().find(|at| at.name == group))
+        };
         let mut absent = Vec::new();
         if let Some(view) = self.shared_catalog().await {
             let hosts = self.absent_hosts(&view, Kind::Group, group).await;

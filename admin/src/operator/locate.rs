@@ -101,7 +101,7 @@ impl Cluster {
     pub async fn find_stored(&self, key: &str, topic: Option<&str>, on_topic: &dyn Fn()) -> Result<Vec<MessageCopy>> {
         let mut topics = Vec::from_iter(topic.map(String::from));
         if topic.is_none() {
-            topics = self.cmd.topic_names().await?;
+            topics = self.cmd.topic_names(None).await?;
             topics.retain(|topic| topic.starts_with(DLQ_PREFIX) || !is_system_topic(topic, &self.registered));
         }
         let mut found = Vec::new();

@@ -54,7 +54,9 @@ use crate::{AdminResponse, CommandError, Invocation};
 pub use broker_settings::BrokerSetting;
 pub use catalog::CatalogCopy;
 pub use checks::UNCHANGED;
-pub use dead_letters::{DeadLetter, DeadLetterFilter, DeadLetterQueue, Selection, decoded_body, original_topic};
+pub use dead_letters::{
+    DeadLetter, DeadLetterCount, DeadLetterFilter, DeadLetterQueue, Selection, decoded_body, original_topic,
+};
 pub use definitions::Definitions;
 pub use differences::{Comparison, Difference, ObjectKind};
 pub use drain::{Drain, DrainHost, DrainReport, READER_GRACE_MS};
@@ -72,7 +74,7 @@ pub use servers::{Server, ServerRole};
 pub use shortening::Shortening;
 pub use storage::{MessageStorage, QueueEntry};
 pub use topic::{TopicChange, TopicState, TopicUpdate, is_system_topic};
-pub use user::{Permission, PermissionChange, User, normalize_resource};
+pub use user::{Permission, PermissionChange, User, normalize_resource, parse_action};
 pub use user_change::{UserChange, UserSettings};
 
 pub const DLQ_PREFIX: &str = "%DLQ%";
@@ -94,7 +96,7 @@ pub struct Failure {
 
 /// The brokers that operations apply to.
 pub struct Cluster {
-    cmd: Invocation,
+    pub cmd: Invocation,
     brokers: Vec<Broker>,
     failures: RefCell<Vec<Failure>>,
     /// The home of the lite topics, if the brokers were found from a topic's route.
@@ -112,12 +114,10 @@ impl Cluster {
     /// Asks the NameServers for the brokers. The flag `clusterName` of `cmd` selects a cluster, and `selected` selects
     /// brokers by name or address. If `topic` has a route, brokers outside that route are left out.
     pub async fn discover(cmd: Invocation, selected: &[String], topic: Option<&str>) -> Result<Self> {
-        let Registry { brokers: mut registered, namesrvs, failed_namesrvs } = cmd.registry().await?;
-        registered.sort_by(|a, b| a.name.cmp(&b.name));
+        let Registry { brokers: mut registered, namesrvs, failed_namesrvs, .. } = cmd.registry().await?;
         for (address, error) in &failed_namesrvs {
             cmd.note(format!("NameServer {address} is unavailable, so the other NameServers were used: {error}"));
         }
-        registered.retain(|broker| cmd.get("clusterName").is_none_or(|cluster| broker.cluster == cluster));
         let all = registered.clone();
         let is_named = |broker: &BrokerData, name: &String| broker.name == *name || broker.master() == Some(name);
         let mut brokers = Vec::new();
@@ -134,7 +134,7 @@ impl Cluster {
         if !selected.is_empty() {
             registered.retain(|broker| selected.iter().any(|name| is_named(broker, name)));
         } else if registered.is_empty() {
-            return Err(no_brokers(cmd.get("clusterName")));
+            return Err(no_brokers(cmd.cluster()));
         } else if let Some(topic) = topic {
             let route = merged_route(&cmd, &namesrvs, topic).await;
             registered.retain(|broker| route.brokers.is_empty() || !placement::is_absent(&route, &broker.name));
@@ -150,16 +150,8 @@ impl Cluster {
                 failures.push(Failure { server: broker.name, error: CommandError::Failed(reason.into()) });
             }
         }
-        Ok(Self {
-            cmd,
-            brokers,
-            failures: failures.into(),
-            lite_home,
-            registered: all,
-            namesrvs,
-            is_whole: selected.is_empty(),
-            hosts,
-        })
+        let is_whole = selected.is_empty();
+        Ok(Self { cmd, brokers, failures: failures.into(), lite_home, registered: all, namesrvs, is_whole, hosts })
     }
 
     /// Finds the brokers that a plan lists. Only a cluster-wide plan can list a broker that is down.
@@ -249,7 +241,7 @@ impl Cluster {
 
     /// Returns the brokers that have left the cluster and are not retired. Apache's NameServer reports none.
     pub async fn departed_brokers(&self) -> Vec<String> {
-        let mut names = self.cmd.departed(None).await;
+        let mut names = self.cmd.departed().await;
         names.retain(|name| self.brokers.iter().all(|broker| broker.name != *name));
         names
     }
@@ -257,10 +249,9 @@ impl Cluster {
     /// Returns the known brokers that the selection would include if they were registered.
     pub async fn absent_brokers(&self) -> Vec<String> {
         let mut names = self.hosts.clone();
-        let cluster = self.cmd.get("clusterName");
         // A route does not name the cluster of an absent broker.
-        if self.is_whole && (names.is_empty() || cluster.is_some()) {
-            names = self.cmd.departed(cluster).await;
+        if self.is_whole && (names.is_empty() || self.cmd.cluster().is_some()) {
+            names = self.cmd.departed().await;
             names.extend(self.catalog().await.iter().flat_map(crate::CatalogView::absent).map(String::from));
             names.retain(|name| self.hosts.is_empty() || self.hosts.contains(name));
         }
@@ -297,13 +288,18 @@ impl Cluster {
         self.cmd.send_change(&broker.address, request).await.map(drop)
     }
 
+    /// Sends a change to each broker that has not failed.
+    pub async fn change_all(&self, request: &Request<'_>) {
+        self.on_each(async |broker| self.change(broker, request).await).await;
+    }
+
     /// Deletes topics from the brokers and then from the NameServers. If a broker fails, the routes are kept, because
     /// that broker still has the topics.
     pub async fn delete_topics(&self, topics: &[&str]) {
         for topic in topics {
             let request = Request::Admin(Admin::DeleteTopic { topic });
             if self.delete_on_absent(Kind::Topic, topic, &request).await {
-                self.on_each(async |broker| self.change(broker, &request).await).await;
+                self.change_all(&request).await;
             }
         }
         if !self.failures.borrow().is_empty() {
@@ -311,7 +307,7 @@ impl Cluster {
         }
         for address in &self.cmd.namesrvs {
             for topic in topics {
-                let request = Request::Namesrv(Namesrv::DeleteTopic { topic, cluster: self.cmd.get("clusterName") });
+                let request = Request::Namesrv(Namesrv::DeleteTopic { topic, cluster: self.cmd.cluster() });
                 let result = self.cmd.send_change(address, &request).await;
                 if self.record(&format!("NameServer {address}"), result).is_none() {
                     break;

@@ -111,11 +111,11 @@ impl Cluster {
     /// Returns the application topics that can be on several brokers, which excludes those of type LITE, and the
     /// dead-letter topics that have a retention.
     pub async fn extensible_topics(&self) -> Result<OrdSet<String>> {
-        let registered = self.cmd.clusters().await?.brokers;
-        let configs = self.on_each(async |broker| self.all_topic_configs(broker).await).await;
+        let configs = self.on_each(async |broker| self.cmd.topic_configs(&broker.address).await).await;
         let configs = configs.into_iter().flat_map(|(_, configs)| configs).filter(|config| !is_lite(config));
-        let configs = configs
-            .filter(|it| !is_system_topic(&it.name, &registered) || retains_dead_letters(&it.name, &it.attributes));
+        let configs = configs.filter(|it| {
+            !is_system_topic(&it.name, &self.registered) || retains_dead_letters(&it.name, &it.attributes)
+        });
         Ok(configs.map(|config| config.name).collect())
     }
 

@@ -14,7 +14,7 @@ use skylark_core::wire::body::placement::{
 };
 use skylark_core::wire::body::storage::PREVIOUS_RETENTION;
 use skylark_core::wire::body::transfer::is_transfer_attribute;
-use skylark_core::wire::body::{ClusterInfo, GroupConfig, KeyValues};
+use skylark_core::wire::body::{ClusterInfo, GroupConfig};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::RESEND_LOG;
 use skylark_core::wire::request::{Admin, Body, Namesrv, Request};
@@ -111,7 +111,7 @@ impl Cluster {
             plan.is_known |= departed.iter().any(|entry| entry.name == broker);
             let homes = self.cmd.request_raw(address, &Request::Namesrv(Namesrv::ListKv { namespace: HOMES })).await?;
             if homes.code != Code::QUERY_NOT_FOUND {
-                let homes = KeyValues::decode(&homes.into_result()?.body)?.entries.into_iter();
+                let homes = homes.into_result()?.key_values()?.into_iter();
                 let own = homes.filter(|(_, value)| parse_home(value).is_some_and(|(_, home)| home == broker));
                 plan.lite_parents.extend(own.map(|(topic, _)| topic));
             }
@@ -120,7 +120,7 @@ impl Cluster {
         let mut own_topics = Vec::new();
         let mut others = Vec::<(_, OrdMap<_, _>)>::new();
         let mut former_stores = Vec::new();
-        for (host, mut configs) in self.on_each(async |host| self.all_topic_configs(host).await).await {
+        for (host, mut configs) in self.on_each(async |host| self.cmd.topic_configs(&host.address).await).await {
             if host.name != broker
                 && !is_system_topic(broker, &registered)
                 && configs.iter().any(|config| is_name_topic(config, broker))
@@ -337,7 +337,7 @@ impl Cluster {
             return 0;
         }
         let changed = self.on_each(async |broker| {
-            if self.is_apache_broker(broker).await {
+            if self.is_apache_broker(broker).await == Some(true) {
                 return Ok(false);
             }
             let Some(config) = self.topic_config(broker, topic).await? else { return Ok(false) };
@@ -360,8 +360,8 @@ impl Cluster {
         entries
     }
 
-    async fn is_apache_broker(&self, broker: &Broker) -> bool {
-        let info = self.request(broker, &Request::BrokerInfo).await.and_then(|response| response.json());
-        info.is_ok_and(|info| info["table"]["brokerVersionDesc"].as_str().is_some_and(|it| !it.starts_with("Skylark")))
+    /// Returns whether a broker is Apache's, or `None` if it does not tell.
+    pub async fn is_apache_broker(&self, broker: &Broker) -> Option<bool> {
+        Some(!self.cmd.runtime_info(&broker.address).await.ok()?.get("brokerVersionDesc")?.starts_with("Skylark"))
     }
 }

@@ -166,7 +166,8 @@ impl Cluster {
             GroupConfig::decode(&response.body)?
         } else {
             // Apache RocketMQ 4 can only list all groups.
-            self.group_configs(broker)
+            self.cmd
+                .group_configs(&broker.address)
                 .await?
                 .into_iter()
                 .find(|it| it.name == group)
@@ -193,7 +194,13 @@ impl Cluster {
             return Ok(group.into());
         }
         let name = format!("{group}_{topic}");
-        if self.group_configs(broker).await?.iter().any(|config| config.name == name && !is_placeholder(config)) {
+        if self
+            .cmd
+            .group_configs(&broker.address)
+            .await?
+            .iter()
+            .any(|config| config.name == name && !is_placeholder(config))
+        {
             return Err(CommandError::Failed(format!(
                 "group {name} shares the retry topic {RETRY_PREFIX}{name} with group {group} and would receive its messages; delete group {name} first"
             )));

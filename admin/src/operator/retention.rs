@@ -52,7 +52,7 @@ impl Cluster {
             let is_down = self
                 .failures()
                 .iter()
-                .any(|it| it.server == broker.name && matches!(it.error, CommandError::Failed(_)));
+                .any(|it| it.server == broker.name && matches!(it.error, CommandError::Unreachable(..)));
             if has_retention(after) && !broker.address.is_empty() && !is_down {
                 self.read_storage(broker, after).await;
             }
@@ -71,21 +71,15 @@ impl Cluster {
             ),
             Err(error) => {
                 if !self.has_failed(broker) {
-                    self.note_once(format!("warning: cannot read the retention of topic {topic} on {name}: {error}"));
+                    self.cmd.note_once(format!("warning: cannot read the retention of topic {topic} on {name}: {error}"));
                 }
                 None
             }
         };
         if let Some(problem) = problem {
-            self.note_once(format!("warning: {name} cannot honor the retention of topic {topic}: {problem}"));
+            self.cmd.note_once(format!("warning: {name} cannot honor the retention of topic {topic}: {problem}"));
         }
         storage.ok()
-    }
-
-    pub(super) fn note_once(&self, note: String) {
-        if !self.cmd.notes.borrow().contains(&note) {
-            self.cmd.note(note);
-        }
     }
 
     /// Returns the nonempty histories of `topics` on a running broker.

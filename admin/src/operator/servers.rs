@@ -1,13 +1,11 @@
 //! Finds every server of a cluster, including the replicas and NameServers, and reads the users that each one has.
 
-use serde_json::Value;
 use skylark_core::wire::request::{Admin, Namesrv, Request};
 
 use super::user::{add_variants, read_users};
 use super::{Cluster, Result, User, join_all};
-use crate::Invocation;
-use crate::discovery::is_raft_node;
-use crate::discovery::reads::properties;
+use crate::discovery::{is_enabled, is_raft_node};
+use crate::{Invocation, Properties};
 
 #[derive(Clone, Debug)]
 pub struct Server {
@@ -55,19 +53,21 @@ impl Server {
             Ok(settings) => settings,
             Err(error) => return Some(ServerUsers { users: Err(error), has_authorization: false }),
         };
-        if settings["authenticationEnabled"] != "true" || is_raft_node(&settings) && self.role == ServerRole::Replica {
+        if !is_enabled(&settings, "authenticationEnabled")
+            || is_raft_node(&settings) && self.role == ServerRole::Replica
+        {
             return None;
         }
         let users = read_users(cmd, &self.address, None).await;
-        Some(ServerUsers { users, has_authorization: settings["authorizationEnabled"] == "true" })
+        Some(ServerUsers { users, has_authorization: is_enabled(&settings, "authorizationEnabled") })
     }
 
-    async fn settings(&self, cmd: &Invocation) -> Result<Value> {
+    async fn settings(&self, cmd: &Invocation) -> Result<Properties> {
         let request = match self.role {
             ServerRole::Master | ServerRole::Replica => Request::Admin(Admin::Config),
             ServerRole::Namesrv | ServerRole::SharedNamesrv => Request::Namesrv(Namesrv::Config),
         };
-        Ok(properties(&cmd.request(&self.address, &request).await?.text()).into())
+        Ok(cmd.request(&self.address, &request).await?.settings())
     }
 }
 
@@ -76,15 +76,10 @@ impl Cluster {
     pub async fn servers(&self) -> Result<Vec<Server>> {
         let registry = self.cmd.registry().await?;
         let mut servers = Vec::new();
-        let mut is_shared = false;
         for broker in registry.brokers {
-            if self.cmd.get("clusterName").is_none_or(|cluster| broker.cluster == cluster) {
-                servers.extend(broker.addresses.iter().map(|(id, address)| Server::broker(&broker.name, *id, address)));
-            } else {
-                is_shared = true;
-            }
+            servers.extend(broker.addresses.iter().map(|(id, address)| Server::broker(&broker.name, *id, address)));
         }
-        servers.extend(registry.namesrvs.iter().map(|address| Server::namesrv(address, is_shared)));
+        servers.extend(registry.namesrvs.iter().map(|address| Server::namesrv(address, !registry.others.is_empty())));
         Ok(servers)
     }
 
@@ -117,6 +112,9 @@ impl Cluster {
         let servers = self.servers().await?;
         let settings = join_all(servers.iter().map(|server| server.settings(&self.cmd))).await;
         let known = servers.into_iter().zip(settings).filter_map(|(server, all)| Some((server.name, all.ok()?)));
-        Ok(known.filter(|(_, all)| all["initAuthenticationUser"] == user).map(|(name, _)| name).collect())
+        Ok(known
+            .filter(|(_, all)| all.get("initAuthenticationUser").is_some_and(|it| it == user))
+            .map(|(name, _)| name)
+            .collect())
     }
 }

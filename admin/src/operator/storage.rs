@@ -23,6 +23,7 @@ const CONCURRENT_TOPICS: usize = 8;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueEntry {
     pub topic: String,
+    pub broker: String,
     pub queue_id: i32,
     pub offset: i64,
     /// The record's position in the CommitLog.
@@ -35,6 +36,8 @@ pub struct QueueEntry {
 pub struct MessageStorage {
     pub entry: QueueEntry,
     pub record: Vec<u8>,
+    /// The name and the length of each field of the record.
+    pub fields: Vec<(&'static str, usize)>,
     /// The nearest records that the user may read, in log order.
     pub neighbors: Vec<QueueEntry>,
     /// The number of topics that were not searched for neighbors.
@@ -65,11 +68,12 @@ impl Cluster {
         };
         let addresses = self.registered.iter().filter(|it| it.name == broker.name).flat_map(|it| &it.addresses);
         let replicas = join_all(addresses.map(async |(_, address)| (address.clone(), has_record(address).await))).await;
-        Ok(Some(MessageStorage { entry, record, neighbors, unsearched_topics, replicas }))
+        let fields = parsed.layout().into_iter().collect();
+        Ok(Some(MessageStorage { entry, record, fields, neighbors, unsearched_topics, replicas }))
     }
 
     async fn neighbors(&self, broker: &Broker, record: &Record<'_>) -> (Vec<QueueEntry>, usize) {
-        let list = self.cmd.topic_names();
+        let list = self.cmd.topic_names(None);
         let mut topics = self.record("NameServer", list.await).unwrap_or_default();
         topics.retain(|topic| topic != record.topic);
         topics.insert(0, record.topic.into());
@@ -129,7 +133,8 @@ impl Cluster {
             let position = entry["physicOffset"].as_i64()?;
             let tags_code = entry["tagsCode"].as_i64()?;
             let size = entry["physicSize"].as_i64().filter(|size| *size > 0)?;
-            Some(QueueEntry { topic: topic.into(), queue_id, offset, position, size, tags_code })
+            let broker = broker.name.clone();
+            Some(QueueEntry { topic: topic.into(), broker, queue_id, offset, position, size, tags_code })
         });
         Ok(entries.collect())
     }

@@ -7,9 +7,7 @@ use skylark_core::topic_attributes::TopicPolicy;
 use skylark_core::wire::body::catalog::{Kind, Text};
 use skylark_core::wire::body::placement::{LITE_SINCE, WRITE, is_absent, is_state_attribute, lite_broker, master_of};
 use skylark_core::wire::body::transfer::{history_queues, requested_queues};
-use skylark_core::wire::body::{
-    BrokerData, KeyValues, QueueStats, TopicRoute, TopicStats, topic_configs, topic_groups,
-};
+use skylark_core::wire::body::{BrokerData, QueueStats, TopicRoute, TopicStats, topic_configs, topic_groups};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::BROKER_ONLY;
 use skylark_core::wire::request::{Admin, Request};
@@ -188,7 +186,7 @@ impl Cluster {
                     && count > after.read_queues
                 {
                     let name = &broker.name;
-                    self.note_once(format!(
+                    self.cmd.note_once(format!(
                         "note: topic {topic} keeps {count} read queues on {name}, for the history of a drained broker"
                     ));
                     after.read_queues = count;
@@ -215,11 +213,10 @@ impl Cluster {
         if messages == 0 {
             return 0;
         }
-        let info = self.request(broker, &Request::BrokerInfo).await.and_then(|it| Ok(KeyValues::decode(&it.body)?));
-        if !info.is_ok_and(|info| info.entries.iter().any(|(key, _)| key == "keepsRemovedQueues")) {
+        if !self.cmd.runtime_info(&broker.address).await.is_ok_and(|info| info.contains_key("keepsRemovedQueues")) {
             return messages;
         }
-        self.note_once(format!("note: the removed queues of topic {topic} stay readable until they are consumed"));
+        self.cmd.note_once(format!("note: the removed queues of topic {topic} stay readable until they are consumed"));
         0
     }
 
@@ -245,8 +242,7 @@ impl Cluster {
     /// Returns a topic's settings on the first broker of its route, preferring one on which it is writable.
     async fn existing_config(&self, topic: &str) -> Option<TopicConfig> {
         let mut route = merged_route(&self.cmd, &self.cmd.namesrvs, topic).await;
-        let is_foreign = |it: &BrokerData| self.cmd.get("clusterName").is_some_and(|cluster| it.cluster != cluster);
-        route.queues.retain(|queues| !route.brokers.iter().any(|it| it.name == queues.broker && is_foreign(it)));
+        route.queues.retain(|at| route.brokers.iter().all(|it| it.name != at.broker || self.cmd.selects(&it.cluster)));
         let mut unreadable = None;
         for queues in route.queues.iter().filter(|queues| queues.perm & WRITE != 0).chain(&route.queues) {
             if let Some(address) = master_of(&route, &queues.broker) {
@@ -337,7 +333,7 @@ impl Cluster {
     pub async fn warn_of_effects(&self, plan: &[TopicUpdate]) {
         let has_dedup = |config: &TopicConfig| TopicPolicy::of(&config.attributes).dedup;
         for update in plan.iter().filter(|it| has_dedup(&it.after) && !it.before.as_ref().is_some_and(has_dedup)) {
-            self.note_once(format!(
+            self.cmd.note_once(format!(
             "warning: with message.dedup, topic {} drops a repeat of the same message ID and content, also in another queue; a Java producer must create a new Message for each deliberate send",
             update.after.name
         ));
@@ -367,14 +363,10 @@ impl Cluster {
             }
             // Apache RocketMQ 4 can only list all topics.
             Err(CommandError::Refused(Code::REQUEST_CODE_NOT_SUPPORTED, ..)) => {
-                Ok(self.all_topic_configs(broker).await?.into_iter().find(|config| config.name == topic))
+                Ok(self.cmd.topic_configs(&broker.address).await?.into_iter().find(|config| config.name == topic))
             }
             Err(error) => Err(error),
         }
-    }
-
-    pub(super) async fn all_topic_configs(&self, broker: &Broker) -> Result<Vec<TopicConfig>> {
-        self.cmd.topic_configs(&broker.address).await
     }
 
     /// Returns the part of a topic's configuration that its route reveals, for a user who may create the topic but not

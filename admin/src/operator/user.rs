@@ -10,13 +10,13 @@ use skylark_core::ordered::OrdMap;
 use skylark_core::sorted::sort;
 use skylark_core::wire::request::{Auth, Body, Request};
 
-use super::user_change::cluster_with_user;
 use super::{Cluster, Result};
 use crate::discovery::fan_out::{FanOut, Scope, Target};
-use crate::{AdminResponse, CommandError, Invocation};
+use crate::discovery::reads::objects;
+use crate::{CommandError, Invocation};
 
 /// The actions that `All` stands for.
-pub(super) const ACTIONS: [&str; 7] = ["Pub", "Sub", "Create", "Update", "Delete", "Get", "List"];
+const ACTIONS: [&str; 7] = ["Pub", "Sub", "Create", "Update", "Delete", "Get", "List"];
 
 /// A user, as one or more brokers have it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,22 +97,17 @@ impl PermissionChange {
     }
 }
 
+/// Returns an action as servers report it.
+pub fn parse_action(text: &str) -> Result<String, String> {
+    let action = ACTIONS.into_iter().chain(["All"]).find(|action| action.eq_ignore_ascii_case(text.trim()));
+    action.map(Into::into).ok_or_else(|| format!("expected a list of actions from {} and All", ACTIONS.join(", ")))
+}
+
 /// Returns a resource as servers report it. They ignore the case of its kind.
 pub fn normalize_resource(resource: &str) -> String {
     let (kind, name) = resource.split_once(':').unwrap_or_default();
     let kind = ["Topic", "Group", "Cluster", "Namespace"].into_iter().find(|known| known.eq_ignore_ascii_case(kind));
     kind.map_or_else(|| resource.into(), |kind| format!("{kind}:{name}"))
-}
-
-/// Returns the objects in a response body, which is an object, an array of objects, or empty.
-fn objects(response: &AdminResponse) -> Result<Vec<Value>> {
-    if response.body.is_empty() {
-        return Ok(Vec::new());
-    }
-    Ok(match response.json()? {
-        Value::Array(all) => all,
-        one => vec![one],
-    })
 }
 
 fn permissions(acl: &Value) -> Vec<Permission> {
@@ -203,9 +198,7 @@ impl Cluster {
 impl Invocation {
     /// Returns whether any server has the user, such as a slave or a NameServer that has missed its deletion.
     pub async fn has_user(&self, name: &str) -> Result<bool> {
-        let mut fan_out = FanOut::to_brokers(self).await?;
-        fan_out.add_namesrvs(self, name).await;
-        for Target { address, .. } in &fan_out.targets {
+        for Target { address, .. } in &FanOut::for_user(self, name, false, Scope::Direct).await?.targets {
             if !self.request(address, &Request::Auth(Auth::GetUser { name })).await?.body.is_empty() {
                 return Ok(true);
             }
@@ -222,26 +215,29 @@ impl Invocation {
     ) -> Result<Vec<String>> {
         let resources: &Vec<_> = &resources.iter().map(|resource| normalize_resource(resource)).collect();
         let is_revocation = matches!(change, PermissionChange::Revoke { .. });
-        let mut fan_out = FanOut::to_brokers(self).await?;
-        match if is_revocation { cluster_with_user(self, &fan_out, user).await } else { None } {
-            Some(cluster) => self.note(format!(
-                "the NameServers were not changed, because cluster {cluster} may still need the permissions there"
-            )),
-            None => fan_out.add_namesrvs(self, user).await,
-        }
-        fan_out.use_catalog(self, Scope::Permissions(user)).await?;
-        let mut reached = Vec::new();
+        let fan_out = FanOut::for_user(self, user, is_revocation, Scope::Permissions(user)).await?;
+        let subject = &format!("User:{user}");
         let mut has_changed = false;
-        for target in std::mem::take(&mut fan_out.targets) {
-            match self.change_server_permissions(&fan_out, &target.address, user, resources, change).await {
-                Ok(changed) => {
-                    has_changed |= changed;
-                    reached.push(target.name);
-                }
-                Err(error) => fan_out.miss(target, error),
+        let apply = async |fan_out: &FanOut, address: &str| {
+            let acl = objects(&self.request(address, &Request::Auth(Auth::GetAcl { subject })).await?)?;
+            let current = acl.first().map_or_default(permissions);
+            let mut changes = Vec::new();
+            for resource in resources {
+                let before = current.iter().find(|entry| entry.resource == *resource && !entry.is_fallback);
+                let after = change.apply(resource, before)?;
+                changes.extend((after.as_ref() != before).then(|| (resource, after.map(|it| it.encode(subject)))));
             }
-        }
-        fan_out.finish(self, &format!("the change of the permissions of {user}"), &mut reached).await?;
+            for (resource, body) in &changes {
+                let request = match body {
+                    Some(body) => Auth::CreateAcl { subject, policies: Body(body.as_bytes()) },
+                    None => Auth::DeleteAcl { subject, kind: None, resource: Some(resource) },
+                };
+                fan_out.send(self, address, &Request::Auth(request)).await?;
+                has_changed = true;
+            }
+            Ok(())
+        };
+        let reached = fan_out.run(self, &format!("the change of the permissions of {user}"), apply).await?;
         if is_revocation && !has_changed {
             return Err(CommandError::Failed(format!(
                 "user {user} has no such permission on {}; list the permissions with `skylark user describe {user}`",
@@ -249,34 +245,5 @@ impl Invocation {
             )));
         }
         Ok(reached)
-    }
-
-    /// Returns whether the server's entries changed.
-    async fn change_server_permissions(
-        &self,
-        fan_out: &FanOut,
-        address: &str,
-        user: &str,
-        resources: &[String],
-        change: &PermissionChange,
-    ) -> Result<bool> {
-        let subject = &format!("User:{user}");
-        let acl = objects(&self.request(address, &Request::Auth(Auth::GetAcl { subject })).await?)?;
-        let current = acl.first().map_or_default(permissions);
-        let mut changes = Vec::new();
-        for resource in resources {
-            let before = current.iter().find(|entry| entry.resource == *resource && !entry.is_fallback);
-            let after = change.apply(resource, before)?;
-            changes.extend((after.as_ref() != before).then_some((resource, after)));
-        }
-        for (resource, after) in &changes {
-            let body = after.as_ref().map(|entry| entry.encode(subject));
-            let request = match &body {
-                Some(body) => Auth::CreateAcl { subject, policies: Body(body.as_bytes()) },
-                None => Auth::DeleteAcl { subject, kind: None, resource: Some(resource) },
-            };
-            fan_out.send(self, address, &Request::Auth(request)).await?;
-        }
-        Ok(!changes.is_empty())
     }
 }

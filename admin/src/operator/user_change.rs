@@ -9,8 +9,7 @@ use skylark_core::wire::request::{Auth, Body, Request};
 use skylark_core::wire::sign::Credentials;
 
 use crate::discovery::fan_out::{FanOut, Scope};
-use crate::transport::Isolated;
-use crate::{CommandError, Invocation, send_request};
+use crate::{CommandError, Invocation};
 
 /// A user's settings, which the servers validate. `None` keeps a setting, or gives a new user the default.
 #[derive(Clone, Copy, Default)]
@@ -89,23 +88,13 @@ impl Invocation {
     ) -> Result<Vec<String>, CommandError> {
         let username =
             if name.ends_with("User") { target } else { target.split_once(':').map_or(target, |(_, name)| name) };
-        let mut fan_out = FanOut::to_brokers(self).await?;
-        let other_cluster = if matches!(requests, [Auth::DeleteUser { .. } | Auth::DeleteAcl { .. }, ..]) {
-            cluster_with_user(self, &fan_out, username).await
-        } else {
-            None
-        };
-        match other_cluster {
-        Some(cluster) => self.note(format!(
-            "the NameServers were not changed, because cluster {cluster} may still need user {username} there; to change a NameServer, pass its address with -b"
-        )),
-        None => fan_out.add_namesrvs(self, username).await,
-    }
+        let removes = matches!(requests, [Auth::DeleteUser { .. } | Auth::DeleteAcl { .. }, ..]);
         let is_lockout = match requests {
             [Auth::UpdateUser { user, .. }] => user.0.eq_ignore_ascii_case(br#"{"userStatus":"disable"}"#),
             _ => matches!(requests, [Auth::DeleteUser { .. } | Auth::DisconnectSubject { .. }]),
         };
-        fan_out.use_catalog(self, if is_lockout { Scope::Lockout } else { Scope::User }).await?;
+        let scope = if is_lockout { Scope::Lockout } else { Scope::User };
+        let mut fan_out = FanOut::for_user(self, username, removes, scope).await?;
         let mut reached = Vec::new();
         let mut unneeded = Vec::new();
         let mut targets = std::mem::take(&mut fan_out.targets).into_iter();
@@ -133,20 +122,8 @@ impl Invocation {
                 self.note(format!("left {} unchanged: {error}", server.name));
             }
         }
-        fan_out.finish(self, &format!("{name} {target}"), &mut reached).await?;
-        Ok(reached)
+        fan_out.finish(self, &format!("{name} {target}"), reached).await
     }
-}
-
-/// Returns a cluster outside the selected one that has the user `name`, or whose users cannot be read. Clusters that
-/// share NameServers also share the NameServers' users.
-pub(super) async fn cluster_with_user(cmd: &Invocation, fan_out: &FanOut, name: &str) -> Option<String> {
-    for (address, cluster) in &fan_out.other_masters {
-        if !cmd.request(address, &Request::Auth(Auth::GetUser { name })).await.is_ok_and(|user| user.body.is_empty()) {
-            return Some(cluster.clone());
-        }
-    }
-    None
 }
 
 /// Sends the requests of one change to one server.
@@ -186,13 +163,13 @@ async fn compare_user(
     if !has("userType", settings["userType"].as_str().unwrap_or("Normal")) || !has("userStatus", "enable") {
         return Ok(Applied::Conflict(refusal));
     }
-    let transport = Isolated(&*cmd.transport);
     // A server without authentication accepts any signature, so the password cannot be checked.
-    if send_request(&transport, address, &request, None).await?.into_result().is_ok() {
+    if cmd.request_as(None, address, &request).await.is_ok() {
         return Ok(Applied::Unneeded(refusal));
     }
     let credentials = Credentials::new(name, settings["password"].as_str().unwrap_or_default());
-    Ok(match send_request(&transport, address, &request, Some(&credentials)).await?.into_result() {
+    Ok(match cmd.request_as(Some(&credentials), address, &request).await {
+        Err(error @ CommandError::Unreachable(..)) => Applied::Failed(error),
         // A server checks permissions only after it has accepted the signature.
         Err(error) if error.reason() != Some(Reason::NotPermitted) => Applied::Conflict(refusal),
         _ => Applied::Done,

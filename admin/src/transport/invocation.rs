@@ -50,7 +50,7 @@ impl Invocation {
     }
 
     /// Sends a request to each NameServer in order until one responds. Only `SYSTEM_BUSY` is retried.
-    pub(crate) async fn request_namesrv(&self, request: &Request<'_>) -> Result<AdminResponse, CommandError> {
+    pub async fn request_namesrv(&self, request: &Request<'_>) -> Result<AdminResponse, CommandError> {
         let mut last_error = CommandError::Usage("no NameServer address; pass one with -n".into());
         for address in &self.namesrvs {
             match self.request_raw(address, request).await {
@@ -70,20 +70,31 @@ impl Invocation {
         address: &str,
         request: &Request<'_>,
     ) -> Result<AdminResponse, CommandError> {
-        let result = self
-            .exchange(address, request)
-            .await
-            .map_err(|reason| super::no_response(&*self.transport, address, &reason));
-        // An address that the user did not give comes from a broker's registration.
-        let is_given = self.namesrvs.iter().chain(self.flags.values()).any(|given| given == address);
-        result.map_err(|error| match error {
-            CommandError::Failed(message) if !is_given && self.transport.suggests_flags() => {
-                CommandError::Failed(format!(
-                    "{message}; the broker advertises this address, and its --advertise (brokerIP1) setting changes it"
-                ))
+        self.exchange(address, request).await.map_err(|cause| self.no_response(address, cause))
+    }
+
+    /// Like [`Self::request`], but signs the request with other credentials, or with none.
+    pub(crate) async fn request_as(
+        &self,
+        credentials: Option<&Credentials>,
+        address: &str,
+        request: &Request<'_>,
+    ) -> Result<AdminResponse, CommandError> {
+        let bytes = self.transport.exchange_isolated(address, sign::request(request, RequestId(1), false, credentials));
+        let response = bytes.await.and_then(|bytes| super::decode_response(address, request, bytes));
+        response.map_err(|cause| self.no_response(address, cause))?.into_result()
+    }
+
+    fn no_response(&self, address: &str, cause: String) -> CommandError {
+        let mut message = format!("no response from {address}: {cause}");
+        if self.transport.suggests_flags() {
+            message += "; check that the server is running, or pass another address with -n or -b";
+            // An address that the user did not give comes from a broker's registration.
+            if self.namesrvs.iter().chain(self.flags.values()).all(|given| given != address) {
+                message += "; the broker advertises this address, and its --advertise (brokerIP1) setting changes it";
             }
-            other => other,
-        })
+        }
+        CommandError::Unreachable(cause, message)
     }
 
     pub async fn request(&self, address: &str, request: &Request<'_>) -> Result<AdminResponse, CommandError> {
@@ -117,7 +128,7 @@ impl Invocation {
             }
             return Ok(results);
         }
-        let failed = |reason: String| super::no_response(&*self.transport, address, &reason);
+        let failed = |cause| self.no_response(address, cause);
         let sign = |(request, id)| sign::request(request, RequestId(id), false, self.credentials.as_ref());
         let frames = requests.iter().zip(0..).map(sign).collect();
         let responses = self.transport.exchange_all(address, frames).await.map_err(failed)?;
@@ -128,6 +139,12 @@ impl Invocation {
 
     pub(crate) fn note(&self, message: impl Into<String>) {
         self.notes.borrow_mut().push(message.into());
+    }
+
+    pub(crate) fn note_once(&self, message: String) {
+        if !self.notes.borrow().contains(&message) {
+            self.note(message);
+        }
     }
 
     pub(crate) fn without_notes(&self) -> Self {

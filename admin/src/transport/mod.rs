@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use futures::future::{FutureExt as _, LocalBoxFuture};
 use skylark_core::ids::RequestId;
+use skylark_core::ordered::OrdMap;
+use skylark_core::wire::body::KeyValues;
 use skylark_core::wire::codes::{Code, REQUESTS, VERSION_MAPPINGS};
 use skylark_core::wire::frame::{Frame, Frames, MAX_FRAME};
 use skylark_core::wire::front_door::TUNNELED;
 use skylark_core::wire::reason::Reason;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::response::Response;
-use skylark_core::wire::sign::{self, Credentials};
+use skylark_core::wire::sign;
 
 use crate::CommandError;
 pub use invocation::Invocation;
@@ -61,25 +63,15 @@ pub trait Transport {
     fn sleep(&self, duration: Duration) -> LocalBoxFuture<'_, ()>;
 }
 
-/// Sends every frame with [`Transport::exchange_isolated`].
-pub(crate) struct Isolated<'a>(pub &'a dyn Transport);
-
-impl Transport for Isolated<'_> {
-    fn suggests_flags(&self) -> bool {
-        self.0.suggests_flags()
-    }
-
-    fn exchange<'a>(&'a self, address: &'a str, frame: Vec<u8>) -> Exchange<'a> {
-        self.0.exchange_isolated(address, frame)
-    }
-
-    fn sleep(&self, duration: Duration) -> LocalBoxFuture<'_, ()> {
-        self.0.sleep(duration)
-    }
-}
-
 /// The codes of the requests that only Skylark has.
 const OWN_CODES: std::ops::Range<i32> = 190_000..200_000;
+
+pub type Properties = OrdMap<String, String>;
+
+/// Parses `key=value` lines.
+pub(crate) fn parse_properties(text: &str) -> Properties {
+    text.lines().filter_map(|line| line.split_once('=')).map(|(key, value)| (key.into(), value.into())).collect()
+}
 
 /// A server's response to an admin request.
 pub struct AdminResponse {
@@ -114,41 +106,28 @@ impl AdminResponse {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
+    /// Parses a list of settings.
+    pub fn settings(&self) -> Properties {
+        parse_properties(&self.text())
+    }
+
+    /// Parses a broker's runtime statistics, or a NameServer's entries.
+    pub fn key_values(&self) -> Result<Properties, CommandError> {
+        Ok(KeyValues::decode(&self.body)?.entries.into_iter().collect())
+    }
+
     pub fn json(&self) -> Result<serde_json::Value, CommandError> {
         Ok(serde_json::from_slice(&self.body)?)
     }
 }
 
-/// Sends a request and returns the response, even if it has an error code.
-///
-/// # Errors
-/// Fails if the server is unreachable or does not send a valid response.
-pub async fn send_request(
-    transport: &dyn Transport,
-    address: &str,
-    request: &Request<'_>,
-    credentials: Option<&Credentials>,
-) -> Result<AdminResponse, CommandError> {
-    try_request(transport, address, request, credentials)
-        .await
-        .map_err(|reason| no_response(transport, address, &reason))
-}
-
-pub(crate) fn no_response(transport: &dyn Transport, address: &str, reason: &str) -> CommandError {
-    let remedy = if transport.suggests_flags() {
-        "; check that the server is running, or pass another address with -n or -b"
-    } else {
-        ""
-    };
-    CommandError::Failed(format!("no response from {address}: {reason}{remedy}"))
-}
-
 impl Invocation {
-    /// Like [`try_request`], but refuses Skylark's own requests on behalf of Apache RocketMQ 4, whose NameServer would never
-    /// respond.
-    pub(crate) async fn exchange(&self, address: &str, request: &Request<'_>) -> Result<AdminResponse, String> {
+    /// Sends a request, and returns its response or the cause of the failure. Refuses Skylark's own requests on behalf of
+    /// Apache RocketMQ 4, whose NameServer would never respond.
+    async fn exchange(&self, address: &str, request: &Request<'_>) -> Result<AdminResponse, String> {
         let send = async |request| {
-            let response = try_request(&*self.transport, address, request, self.credentials.as_ref()).await?;
+            let frame = sign::request(request, RequestId(1), false, self.credentials.as_ref());
+            let response = decode_response(address, request, self.transport.exchange(address, frame).await?)?;
             if response.is_version_4 {
                 self.version_4.borrow_mut().insert(address.into());
             }
@@ -173,17 +152,6 @@ impl Invocation {
         }
         send(request).await
     }
-}
-
-/// Like [`send_request`], but the error has only the cause.
-async fn try_request(
-    transport: &dyn Transport,
-    address: &str,
-    request: &Request<'_>,
-    credentials: Option<&Credentials>,
-) -> Result<AdminResponse, String> {
-    let frame = sign::request(request, RequestId(1), false, credentials);
-    decode_response(address, request, transport.exchange(address, frame).await?)
 }
 
 fn decode_response(address: &str, request: &Request<'_>, mut bytes: Vec<u8>) -> Result<AdminResponse, String> {

@@ -80,6 +80,8 @@ crate::named_enum! {
         BadCertificate = "bad_certificate",
         /// The handshake failed because of a certificate, usually this side's own.
         CertificateRejected = "certificate_rejected",
+        /// The server has refused a WebSocket handshake with a status from 400 to 499.
+        HandshakeRefused = "handshake_refused",
         /// The server accepted the connection, but did not respond.
         NoResponse = "no_response",
     }
@@ -123,6 +125,7 @@ const PHRASES: &[(&str, Reason)] = &[
     ("certificate: BadSignature", Reason::UntrustedCertificate),
     ("invalid peer certificate", Reason::BadCertificate),
     ("ertificate", Reason::CertificateRejected),
+    ("server response: 4", Reason::HandshakeRefused),
     ("no response within", Reason::NoResponse),
 ];
 

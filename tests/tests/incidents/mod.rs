@@ -148,7 +148,7 @@ fn remedies_outlast_restarts() {
 #[test]
 fn runtime_info_has_the_numbers_that_rocketmq_exporter_requires() {
     let address = skylark_test_cluster::address(SINGLE).to_string();
-    let response = Stage::new().operate(async |cmd| cmd.probe(&address, Request::BrokerInfo).await);
+    let response = Stage::new().operate(async |cmd| cmd.request(&address, &Request::BrokerInfo).await);
     let info = response.expect("a response").json().expect("JSON");
     let keys = "dispatchMaxBuffer earliestMessageTimeStamp pullThreadPoolQueueCapacity queryThreadPoolQueueCapacity \
         remainTransientStoreBufferNumbs sendThreadPoolQueueCapacity startAcceptSendRequestTimeStamp";

@@ -99,7 +99,7 @@ function unreachable({ shown, namesrvs, advice }: Way, error: SkylarkError): Sky
   if (!(error instanceof ConnectionError || error instanceof TimeoutError)) return error;
   const message = `cannot connect to ${[shown, ...namesrvs.slice(1)].join(" or ")}: ${error.message}${advice}`;
   // Where the runtime says so: a token, a path or a certificate that is wrong stays wrong.
-  const final = /response: 4\d\d|certificate/i.test(error.message);
+  const final = ["handshake_refused", "untrusted_certificate", "bad_certificate", "certificate_rejected"].includes(error.reason ?? "");
   return new ConnectionError(message, error.code, error.codeName, !final, { cause: error, reason: error.reason });
 }
 

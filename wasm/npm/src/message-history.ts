@@ -2,21 +2,11 @@
 
 import * as args from "./operator/args.js";
 import { type Backend, call } from "./operator/calls.js";
-import type { MessageOutcome, MessageOutcomes, MessagePosition, MessageTrace, TraceRecord } from "./operator/types.js";
+import type { MessageOutcomes, MessagePosition, MessageTrace, TraceRecord } from "./operator/types.js";
 import { decodeMessage, readRecords } from "./stored-message.js";
 import type { Message } from "./types.js";
 
 const TRACE_TOPIC = "RMQ_SYS_TRACE_TOPIC";
-const STATES: Readonly<Record<MessageOutcome["status"], MessageOutcome["state"]>> = {
-  waiting: "pending",
-  inFlight: "pending",
-  failed: "retrying",
-  deadLettered: "deadLettered",
-  filtered: "filtered",
-  beforeStart: "consumed",
-  passed: "consumed",
-  unknown: "unknown",
-};
 
 type TracedMessage = MessagePosition & Pick<Message, "messageId" | "tag"> & Partial<Pick<Message, "properties">>;
 
@@ -101,10 +91,6 @@ export async function messageOutcomes(
     properties,
   };
   const { groups, ...rest } = await call<MessageOutcomes>(backend, "outcomes", request, { signal });
-  const complete = ({ retries, ...outcome }: MessageOutcome): MessageOutcome => ({
-    ...outcome,
-    state: outcome.status === "inFlight" && retries.length > 0 ? "retrying" : STATES[outcome.status],
-    retries: retries.map((ms) => new Date(ms)),
-  });
-  return { groups: groups.map(complete), ...rest };
+  const withDates = groups.map((outcome) => ({ ...outcome, retries: outcome.retries.map((ms) => new Date(ms)) }));
+  return { groups: withDates, ...rest };
 }

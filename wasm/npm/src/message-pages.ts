@@ -1,13 +1,13 @@
 // Reads the messages of topics and dead-letter queues for the operator API.
 
 import { maybe, text, whole } from "./check.js";
-import { count, DLQ_PREFIX, deadLetterQueues } from "./dead-letter-queues.js";
 import { UsageError } from "./errors.js";
 import { unpack } from "./message.js";
 import * as args from "./operator/args.js";
-import { type Backend, call, mapConcurrently } from "./operator/calls.js";
+import { type Backend, call, DLQ_PREFIX, mapConcurrently } from "./operator/calls.js";
 import type {
   DeadLetter,
+  DeadLetterCount,
   DeadLetterOptions,
   DeadLetterPage,
   MessageOptions,
@@ -24,6 +24,10 @@ const CONCURRENT_QUEUES = 16;
 const JSON_ESCAPE = /\\(u[\da-fA-F]{4}|["\\/bfnrt])/g;
 
 type Queues = Pick<MergeRequest<unknown>, "topic" | "sources" | "failures">;
+type DeadLetterQueues = {
+  queues: (Source & Record<"dismissed" | "pending", readonly OffsetRange[]>)[];
+  count: DeadLetterCount;
+};
 
 /** Returns the queues of a topic that consumers can read. */
 function readableQueues({ brokers, queues }: TopicDescription): Source[] {
@@ -165,11 +169,8 @@ export async function listDeadLetters(
     since: maybe(args.timestamp, options.since, "since"),
     until: maybe(args.timestamp, options.until, "until"),
   };
-  const { queues, failures } = await deadLetterQueues(
-    backend,
-    { group, pendingOnly: Boolean(pendingOnly), ...filter },
-    signal,
-  );
+  const request = { group, pendingOnly: Boolean(pendingOnly), ...filter };
+  const { queues, count, failures } = await call<DeadLetterQueues>(backend, "deadLetterQueues", request, { signal });
   const select = async (record: StoredRecord) => {
     const { queue, offset, originalTopic } = record;
     const source = queues.find(({ broker, id }) => broker === queue.broker && id === queue.id);
@@ -201,7 +202,7 @@ export async function listDeadLetters(
     messages: page.messages,
     ...(isFiltered && { matches: queues.flatMap(positions) }),
     older: page.older,
-    ...count(queues),
+    ...count,
     failures: page.failures,
   };
 }

@@ -57,8 +57,8 @@ export abstract class NodeLink extends EventTarget {
     this.onmessage?.({ data: new Uint8Array(data.buffer, data.byteOffset, data.length) });
   }
 
-  protected failed({ message, code = "" }: NodeError): void {
-    this.onerror?.({ message: withTlsRemedy(message || code) });
+  protected failed(error: NodeError): void {
+    this.onerror?.({ message: withTlsRemedy(error) });
   }
 
   protected closed(reason = ""): void {

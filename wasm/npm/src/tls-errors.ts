@@ -1,21 +1,20 @@
 // Adds a remedy to the TLS errors of Node, which name only the cause.
 
-const REMEDIES: readonly (readonly [cause: RegExp, remedy: string])[] = [
+const REMEDIES: readonly (readonly [code: RegExp, remedy: string])[] = [
+  [/SELF_SIGNED|^UNABLE_TO_/, "pass the CA that signed the server's certificate (--tls-cert) as the ca option"],
+  [/ALTNAME_INVALID/, "add the address to the server's certificate, or set the tls.servername option"],
+  [/^CERT_HAS_EXPIRED/, "renew the server's certificate"],
   [
-    /self.signed certificate|unable to verify the first certificate|unable to get (local )?issuer/i,
-    "pass the CA that signed the server's certificate (--tls-cert) as the ca option",
-  ],
-  [/certificate's altnames/i, "add the address to the server's certificate, or set the tls.servername option"],
-  [/certificate has expired/i, "renew the server's certificate"],
-  [
-    /alert (certificate required|bad certificate|unknown ca)/i,
+    /ALERT_(CERTIFICATE_REQUIRED|BAD_CERTIFICATE|UNKNOWN_CA)/,
     "pass a client certificate that the server trusts as the tls.cert and tls.key options",
   ],
-  [/wrong version number|before secure TLS connection/i, "enable TLS on the server (--tls), or connect without TLS"],
+  [/WRONG_VERSION_NUMBER|^EPROTO$/, "enable TLS on the server (--tls), or connect without TLS"],
 ];
 
-/** Returns `message`, with a remedy if it describes a TLS failure. */
-export function withTlsRemedy(message: string): string {
-  const remedy = REMEDIES.find(([cause]) => cause.test(message))?.[1];
-  return remedy === undefined ? message : `${message.trim()}; ${remedy}`;
+/** Returns the message of `error`, with a remedy if it is a TLS failure. */
+export function withTlsRemedy(error: { readonly message: string; readonly code?: string }): string {
+  // Node names the host only in a reset that ends a TLS handshake.
+  const code = error.code === "ECONNRESET" && "host" in error ? "EPROTO" : (error.code ?? "");
+  const remedy = REMEDIES.find(([codes]) => codes.test(code))?.[1];
+  return remedy === undefined ? error.message || code : `${error.message.trim()}; ${remedy}`;
 }

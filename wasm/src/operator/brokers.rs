@@ -4,7 +4,7 @@ use serde_json::Value;
 use skylark_admin::Invocation;
 use skylark_core::time::Unix;
 
-use super::json::{Args, object};
+use super::json::{Args, Json as _, object};
 use super::{Result, finish};
 
 /// Runs `getBrokerSettings`, `updateBrokerSettings`, `getBrokerHistory` or `listDepartedBrokers`.
@@ -12,7 +12,7 @@ pub(super) async fn run(operation: &str, args: Args<'_>, mut cmd: Invocation) ->
     let address = args.text("address");
     cmd.flags.insert("brokerAddr".into(), address.into());
     let result = match operation {
-        "getBrokerSettings" => object([("settings", cmd.broker_settings(address).await?)]),
+        "getBrokerSettings" => object([("settings", cmd.broker_settings(address).await?.to_json())]),
         "updateBrokerSettings" => object([("servers", cmd.set_broker_settings(&args.attributes()).await?.into())]),
         "getBrokerHistory" => {
             object([("history", cmd.broker_history(address, args.0["since"].as_i64().map(Unix)).await?)])

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use skylark_admin::operator::{GroupChange, GroupPlan, GroupState, Member, QueueReset, ResetPlan};
 
-use super::json::{Args, Json, Queue, object};
+use super::json::{Args, Json, object};
 use super::{Cluster, Result, changed, planned};
 
 fn read_change(change: Args<'_>) -> GroupChange {
@@ -74,21 +74,10 @@ pub(super) async fn apply(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     Ok(changed(cluster))
 }
 
-fn resets_json(queues: &[QueueReset]) -> Value {
-    let queue = |at: &QueueReset| {
-        object([
-            ("queue", Queue(&at.topic, &at.broker, at.queue).to_json()),
-            ("from", at.from.into()),
-            ("to", at.to.into()),
-        ])
-    };
-    object([("queues", queues.iter().map(queue).collect())])
-}
-
 pub(super) async fn plan_reset(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     let group = cluster.existing_group(args.text("group")).await?;
     let plan = cluster.plan_reset(&group, &args.texts("topics"), args.number("timestamp")).await?;
-    Ok(resets_json(&plan.queues))
+    Ok((&plan.queues[..]).to_json())
 }
 
 pub(super) async fn apply_reset(cluster: &Cluster, args: Args<'_>) -> Value {
@@ -103,12 +92,12 @@ pub(super) async fn apply_reset(cluster: &Cluster, args: Args<'_>) -> Value {
         }
     });
     let plan = ResetPlan { timestamp: args.number("timestamp"), queues: queues.collect() };
-    resets_json(&cluster.reset(&cluster.group(args.text("group")).await, plan, true).await)
+    (&cluster.reset(&cluster.group(args.text("group")).await, plan, true).await[..]).to_json()
 }
 
 pub(super) async fn delete(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
     let group = cluster.existing_group(args.text("group")).await?;
     cluster.check_group_deletion(&group).await?;
-    cluster.delete_group(&group.name).await;
+    cluster.delete_group(&group.name, true).await;
     Ok(changed(cluster))
 }

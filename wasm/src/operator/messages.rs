@@ -7,7 +7,7 @@ use std::pin::pin;
 use js_sys::{Array, Function, Uint8Array};
 use serde_json::Value;
 use skylark_admin::operator::{
-    Broker, DeadLetterFilter, DeadLetterQueue, MessageCopy, QueueEntry, ResendProgress, Selection, Unrecorded,
+    Broker, DeadLetterCount, DeadLetterFilter, DeadLetterQueue, MessageCopy, ResendProgress, Selection, Unrecorded,
     original_topic, parse_records,
 };
 use skylark_core::ordered::OrdSet;
@@ -61,30 +61,7 @@ pub(super) async fn storage(cluster: &Cluster, args: Args<'_>, bodies: &Array) -
         return Ok(object([]));
     };
     bodies.push(&Uint8Array::from(&storage.record[..]));
-    let entry = |entry: &QueueEntry| {
-        object([
-            ("queue", Queue(&entry.topic, &broker.name, entry.queue_id).to_json()),
-            ("offset", entry.offset.into()),
-            ("commitLogOffset", entry.position.into()),
-            ("size", entry.size.into()),
-            ("tagsCode", entry.tags_code.into()),
-        ])
-    };
-    let layout = parse_records(&storage.record)?.into_iter().flat_map(|record| record.layout());
-    let replicas = storage.replicas.iter().map(|(address, result)| {
-        object([
-            ("address", (**address).into()),
-            ("hasRecord", result.as_ref().ok().copied().into()),
-            ("error", result.as_ref().err().map(ToString::to_string).into()),
-        ])
-    });
-    Ok(object([
-        ("entry", entry(&storage.entry)),
-        ("fields", layout.map(|(name, length)| object([("name", name.into()), ("length", length.into())])).collect()),
-        ("neighbors", storage.neighbors.iter().map(entry).collect()),
-        ("unsearchedTopics", storage.unsearched_topics.into()),
-        ("replicas", replicas.collect()),
-    ]))
+    Ok(storage.to_json())
 }
 
 pub(super) async fn offset_at(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
@@ -101,11 +78,19 @@ pub(super) async fn query(cluster: &Cluster, args: Args<'_>, bodies: &Array) -> 
     Ok(object([("messages", messages.into())]))
 }
 
-pub(super) async fn dead_letter_queues(cluster: &Cluster, args: Args<'_>) -> Result<Value> {
-    let queues = match args.0["group"].as_str() {
-        None => cluster.routed_dead_letter_queues().await?,
-        group => cluster.dead_letter_queues(group).await,
+pub(super) async fn count_dead_letters(cluster: &Cluster) -> Result<Value> {
+    let row = |(group, count): (String, DeadLetterCount)| {
+        let mut row = count.to_json();
+        row["group"] = group.into();
+        row["lastStoredAt"] = count.last_stored_at.into();
+        row
     };
+    let groups = DeadLetterCount::by_group(&cluster.dead_letter_queues_in(&cluster.cmd.topic_names(None).await?).await);
+    Ok(object([("groups", groups.into_iter().map(row).collect())]))
+}
+
+pub(super) async fn dead_letter_queues(cluster: &Cluster, args: Args<'_>) -> Value {
+    let queues = cluster.dead_letter_queues(Some(args.text("group"))).await;
     let range = |range: &Range<i64>| object([("start", range.start.into()), ("end", range.end.into())]);
     let text = |key| args.0[key].as_str().map(String::from);
     let time = |key| args.0[key].as_i64();
@@ -116,7 +101,6 @@ pub(super) async fn dead_letter_queues(cluster: &Cluster, args: Args<'_>) -> Res
         let selection =
             cluster.filter_dead_letters(queue.select(args.flag("pendingOnly") != Some(true)), &filter, &|| ()).await;
         rows.push(object([
-            ("group", (*queue.group).into()),
             ("broker", (*queue.broker.name).into()),
             ("address", (*queue.broker.address).into()),
             ("id", queue.id.into()),
@@ -127,7 +111,7 @@ pub(super) async fn dead_letter_queues(cluster: &Cluster, args: Args<'_>) -> Res
             ("lastStoredAt", queue.last_stored_at.into()),
         ]));
     }
-    Ok(object([("queues", rows.into())]))
+    object([("queues", rows.into()), ("count", DeadLetterCount::of(&queues).to_json())])
 }
 
 pub(super) async fn next_offset(cluster: &Cluster, args: Args<'_>) -> Result<Value> {

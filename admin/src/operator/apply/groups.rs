@@ -10,16 +10,6 @@ use crate::operator::definitions::GroupDefinition;
 use crate::operator::group_settings::encode_update;
 use crate::operator::{Broker, Cluster, GroupChange, GroupUpdate, Result};
 
-impl GroupDefinition {
-    fn change(&self) -> GroupChange {
-        GroupChange { retry_max: self.retries, attributes: self.attributes.clone(), ..GroupChange::default() }
-    }
-}
-
-fn has_effect(plan: &[GroupUpdate]) -> bool {
-    plan.iter().any(|update| update.before.as_ref() != Some(&update.after))
-}
-
 fn describe_plan(plan: &[GroupUpdate]) -> Option<String> {
     let brokers: Vec<_> = plan.iter().map(|update| &*update.broker.name).collect();
     describe("group", &plan.first()?.after.name, plan.iter().all(|update| update.before.is_none()), &brokers)
@@ -30,24 +20,31 @@ impl Cluster {
         let Some(first) = groups.first() else { return Ok(()) };
         let read = async |broker: &Broker| {
             let mut by_name = OrdMap::new();
-            by_name.extend(self.group_configs(broker).await?.into_iter().map(|config| (config.name.clone(), config)));
+            by_name.extend(
+                self.cmd.group_configs(&broker.address).await?.into_iter().map(|config| (config.name.clone(), config)),
+            );
             Ok(by_name)
         };
         let existing = self.on_each(read).await;
         let catalog = self.shared_catalog().await;
-        self.check_failures().map_err(failed("group", &first.name))?;
+        self.require_complete("").map_err(failed("group", &first.name))?;
         for batch in groups.chunks(BATCH) {
             let plan = |group: &GroupDefinition| {
                 let configs = existing.iter().map(|(broker, configs)| (*broker, configs.get(&group.name).cloned()));
-                group.change().plan(&group.name, configs.collect(), true)
+                let attributes = group.attributes.clone();
+                let change = GroupChange { retry_max: group.retries, attributes, ..GroupChange::default() };
+                change.plan(&group.name, configs.collect(), true)
             };
-            let plans: Vec<_> = batch.iter().map(plan).filter(|plan| has_effect(plan)).collect();
+            let has_effect = |plan: &Vec<GroupUpdate>| plan.iter().any(|it| it.before.as_ref() != Some(&it.after));
+            let plans: Vec<_> = batch.iter().map(plan).filter(has_effect).collect();
             if !self.put_groups(&plans).await {
                 // Single requests work with every broker, and reveal which group it refuses.
-                for group in batch {
-                    progress.changes.extend(self.apply_group(group).await.map_err(failed("group", &group.name))?);
-                    progress.advance(1);
+                for plan in &plans {
+                    let updates = self.update_group(plan.clone()).await;
+                    self.require_complete("").map_err(failed("group", &plan[0].after.name))?;
+                    progress.changes.extend(describe_plan(&updates));
                 }
+                progress.advance(batch.len());
                 continue;
             }
             progress.changes.extend(plans.iter().filter_map(|plan| describe_plan(plan)));
@@ -82,14 +79,6 @@ impl Cluster {
         let rows: Vec<_> = plans.iter().map(row).collect();
         let requests: Vec<_> =
             rows.iter().map(|row| Request::Catalog(CatalogRequest::Define { row: Body(row) })).collect();
-        if requests.is_empty() { Ok(()) } else { self.write_all_to_catalog(owner, &requests).await }
-    }
-
-    async fn apply_group(&self, group: &GroupDefinition) -> Result<Option<String>> {
-        let plan = self.plan_group_change(&group.name, &group.change(), true).await;
-        self.check_failures()?;
-        let updates = if has_effect(&plan) { self.update_group(plan).await } else { Vec::new() };
-        self.check_failures()?;
-        Ok(describe_plan(&updates))
+        if requests.is_empty() { Ok(()) } else { self.write_catalog(owner, &requests).await }
     }
 }

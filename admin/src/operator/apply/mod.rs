@@ -11,7 +11,7 @@ mod users;
 use std::cell::Cell;
 
 use super::definitions::{Definitions, TopicDefinition};
-use super::{Cluster, Failure, Result, TopicChange, changed_attributes, retains_dead_letters};
+use super::{Cluster, Result, TopicChange, changed_attributes, retains_dead_letters};
 use crate::CommandError;
 
 /// The number of groups or users whose changes are sent together.
@@ -54,7 +54,7 @@ impl Cluster {
     async fn apply_each(&self, all: &Definitions, random_password: &str, progress: &mut Progress<'_>) -> Result<()> {
         // A broker that is down may have a topic that looks new.
         self.require_absent().await;
-        self.check_failures()?;
+        self.require_complete("")?;
         for topic in &all.topics {
             progress.changes.extend(self.apply_topic(topic).await.map_err(failed("topic", &topic.name))?);
             progress.advance(1);
@@ -78,14 +78,14 @@ impl Cluster {
                 "warning: topic {name} keeps its number of queues; change it in the console, or run: skylark topic update {name} --queues {queues}"
             ));
         }
-        self.check_failures()?;
+        self.require_complete("")?;
         let mut changed = plan.clone();
         changed.retain(|it| {
             it.before.as_ref().is_none_or(|old| !changed_attributes(&old.attributes, &it.after.attributes).is_empty())
         });
         self.warn_of_shortening(&plan).await;
         let updates = self.update_topic(changed).await;
-        self.check_failures()?;
+        self.require_complete("")?;
         self.warn_of_effects(&plan).await;
         let brokers: Vec<_> = updates.iter().map(|update| &*update.broker.name).collect();
         let line = describe("topic", name, updates.iter().all(|update| update.before.is_none()), &brokers);
@@ -96,12 +96,6 @@ impl Cluster {
         let changed = attributes.iter().filter(|(key, value)| before(key) != value.as_str());
         let details: Vec<_> = changed.map(|(key, value)| format!("{key} {} -> {value}", before(key))).collect();
         Ok(line.map(|line| format!("{line}: {}", details.join(", "))))
-    }
-
-    fn check_failures(&self) -> Result<()> {
-        self.failures()
-            .first()
-            .map_or(Ok(()), |Failure { server, error }| Err(error.reworded(format!("{server}: {error}"))))
     }
 }
 

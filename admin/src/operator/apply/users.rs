@@ -1,21 +1,19 @@
 //! Applies the users of a definitions file.
 //!
-//! Users are changed in batches if one server takes the changes for all, as the catalog's owner does. Otherwise, and for a
-//! user that differs between brokers, each change is computed for each server.
+//! The changes are computed for each server that takes them, which usually is only the catalog's owner. A user that differs
+//! between brokers is changed on each server, so that no broker gets another one's permissions.
 
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::wire::reason::Reason;
 use skylark_core::wire::request::{Auth, Body, Request};
 use skylark_core::wire::sign::Credentials;
 
 use super::{BATCH, Progress, failed};
+use crate::CommandError;
 use crate::discovery::fan_out::{FanOut, Scope};
 use crate::operator::definitions::{Policy, UserDefinition};
-use crate::operator::user::variants_of;
-use crate::operator::{Cluster, Permission, PermissionChange, Result, User, UserChange, UserSettings};
-use crate::send_request;
-use crate::transport::Isolated;
-
-type Variants = [(User, Vec<String>)];
+use crate::operator::user::{read_users, variants_of};
+use crate::operator::{Cluster, Permission, PermissionChange, Result, User, UserSettings};
 
 /// The kinds of request, in the order in which a batch sends them. A new password can lock the caller out.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -32,18 +30,16 @@ struct Step<'a> {
     body: String,
     /// The description of the change, unless the request changes nothing.
     line: Option<String>,
+    is_done: bool,
 }
 
 impl Policy {
-    fn change(&self) -> PermissionChange {
-        PermissionChange::Set { actions: self.actions.clone(), is_allowed: self.is_allowed }
-    }
-
     /// Returns the entry that `user` needs, unless the user has it.
     fn missing_entry(&self, user: Option<&User>) -> Option<Permission> {
         let mut entries = user.into_iter().flat_map(|user| &user.permissions);
         let before = entries.find(|entry| entry.resource == self.resource && !entry.is_fallback);
-        self.change().apply(&self.resource, before).ok()?.filter(|after| Some(after) != before)
+        let change = PermissionChange::Set { actions: self.actions.clone(), is_allowed: self.is_allowed };
+        change.apply(&self.resource, before).ok()?.filter(|after| Some(after) != before)
     }
 
     fn describe(&self, user: &str) -> String {
@@ -61,37 +57,44 @@ impl Cluster {
     ) -> Result<()> {
         let Some(first) = users.first() else { return Ok(()) };
         let existing = self.users(None).await;
-        self.check_failures().map_err(failed("user", &first.name))?;
-        let mut fan_out = FanOut::to_brokers(&self.cmd).await?;
-        fan_out.add_namesrvs(&self.cmd, &first.name).await;
-        let can_change = fan_out.use_catalog(&self.cmd, Scope::User).await.is_ok();
-        let target = fan_out.sole_target().filter(|_| can_change);
-        let mut batched = Vec::new();
-        for user in users {
-            let variants = &existing[variants_of(&existing, &user.name)];
-            self.warn_of_unlisted_permissions(user, variants);
-            if target.is_some() && variants.iter().all(|(_, brokers)| brokers.len() == self.brokers.len()) {
-                batched.push((user, variants.first().map(|(current, _)| current)));
-                continue;
+        self.require_complete("").map_err(failed("user", &first.name))?;
+        let variants = |user: &UserDefinition| &existing[variants_of(&existing, &user.name)];
+        for user @ UserDefinition { name, policies, .. } in users {
+            let resources = variants(user).iter().flat_map(|(it, _)| &it.permissions).map(|entry| &entry.resource);
+            for resource in resources.filter(|resource| policies.iter().all(|it| it.resource != **resource)) {
+                self.cmd.note(format!(
+                    "warning: user {name} keeps an unlisted permission on {resource}; remove it in the console or with `skylark user revoke`"
+                ));
             }
-            self.apply_user(user, variants, random_password, &mut progress.changes)
-                .await
-                .map_err(failed("user", &user.name))?;
-            progress.advance(1);
         }
-        let Some(target) = target else { return Ok(()) };
-        for batch in batched.chunks(BATCH) {
-            let mut steps = Vec::new();
-            for (user, current) in batch {
-                self.plan_user(user, *current, random_password, &mut steps)
-                    .await
-                    .map_err(failed("user", &user.name))?;
-            }
-            self.send_steps(&fan_out, &target.address, &steps, &mut progress.changes).await?;
-            progress.advance(batch.len());
+        let is_uniform = |user: &&_| variants(user).iter().all(|(_, brokers)| brokers.len() == self.brokers.len());
+        let (uniform, differing): (Vec<_>, Vec<_>) = users.iter().partition(is_uniform);
+        let mut reported = OrdSet::new();
+        for (users, scope) in [(differing, Scope::Direct), (uniform, Scope::User)] {
+            let Some(first) = users.first() else { continue };
+            let done = progress.entries.get();
+            let apply = async |fan_out: &FanOut, address: &str| {
+                let current = read_users(&self.cmd, address, None).await?;
+                let current: OrdMap<_, _> = current.into_iter().map(|user| (user.name.clone(), user)).collect();
+                progress.entries.set(done);
+                for batch in users.chunks(BATCH) {
+                    let mut steps = Vec::new();
+                    for user in batch {
+                        let planned = self.plan_user(user, current.get(&user.name), random_password, &mut steps);
+                        planned.await.map_err(failed("user", &user.name))?;
+                    }
+                    let outcome = self.send_steps(fan_out, address, &mut steps).await;
+                    let lines = steps.into_iter().filter(|step| step.is_done).filter_map(|step| step.line);
+                    progress.changes.extend(lines.filter(|line| reported.insert(line.clone())));
+                    outcome?;
+                    progress.advance(batch.len());
+                }
+                Ok(())
+            };
+            let fan_out = FanOut::for_user(&self.cmd, &first.name, false, scope).await?;
+            fan_out.run(&self.cmd, "the change of users", apply).await?;
         }
-        let mut reached = vec![target.name.clone()];
-        fan_out.finish(&self.cmd, "the change of users", &mut reached).await
+        Ok(())
     }
 
     /// Adds the requests that turn the `current` user into `user`.
@@ -105,7 +108,7 @@ impl Cluster {
         let name = &*user.name;
         let password = user.password.as_deref().unwrap_or(random_password);
         let settings = UserSettings { password: Some(password), ..UserSettings::default() };
-        let mut add = |phase, body, line| steps.push(Step { phase, user: name, body, line });
+        let mut add = |phase, body, line| steps.push(Step { phase, user: name, body, line, is_done: false });
         if current.is_none() {
             add(Phase::Create, settings.encode(), Some(format!("created user {name}")));
         }
@@ -120,94 +123,30 @@ impl Cluster {
         Ok(())
     }
 
-    /// Sends the steps of each phase together, and stops after a phase that has a failure.
-    async fn send_steps(
-        &self,
-        fan_out: &FanOut,
-        address: &str,
-        steps: &[Step<'_>],
-        changes: &mut Vec<String>,
-    ) -> Result<()> {
-        let subjects: Vec<_> = steps.iter().map(|step| format!("User:{}", step.user)).collect();
-        let request = |at: &usize| {
-            let name = steps[*at].user;
-            let body = Body(steps[*at].body.as_bytes());
-            Request::Auth(match steps[*at].phase {
-                Phase::Create => Auth::CreateUser { name, user: body },
-                Phase::Grant => Auth::CreateAcl { subject: &subjects[*at], policies: body },
-                Phase::SetPassword => Auth::UpdateUser { name, user: body },
-            })
-        };
-        let mut is_done = vec![false; steps.len()];
-        let mut outcome = Ok(());
+    /// Sends the steps of each phase together, and stops after a batch that has a failure.
+    async fn send_steps(&self, fan_out: &FanOut, address: &str, steps: &mut [Step<'_>]) -> Result<()> {
         for phase in [Phase::Create, Phase::Grant, Phase::SetPassword] {
-            let places: Vec<_> = (0..steps.len()).filter(|at| steps[*at].phase == phase).collect();
-            for places in places.chunks(BATCH) {
-                if outcome.is_err() {
-                    break;
+            let mut steps: Vec<_> = steps.iter_mut().filter(|step| step.phase == phase).collect();
+            for steps in steps.chunks_mut(BATCH) {
+                let subjects: Vec<_> = steps.iter().map(|step| format!("User:{}", step.user)).collect();
+                let requests = steps.iter().zip(&subjects).map(|(step, subject)| {
+                    let body = Body(step.body.as_bytes());
+                    Request::Auth(match phase {
+                        Phase::Create => Auth::CreateUser { name: step.user, user: body },
+                        Phase::Grant => Auth::CreateAcl { subject, policies: body },
+                        Phase::SetPassword => Auth::UpdateUser { name: step.user, user: body },
+                    })
+                });
+                let results = fan_out.send_all(&self.cmd, address, &requests.collect::<Vec<_>>()).await;
+                let mut outcome = Ok(());
+                for (step, result) in steps.iter_mut().zip(results.unwrap_or_else(|error| vec![Err(error)])) {
+                    step.is_done = result.is_ok();
+                    outcome = outcome.and(result.map_err(failed("user", step.user)));
                 }
-                let requests: Vec<_> = places.iter().map(request).collect();
-                let results = fan_out.send_all(&self.cmd, address, &requests).await;
-                for (at, result) in places.iter().zip(results.unwrap_or_else(|error| vec![Err(error)])) {
-                    is_done[*at] = result.is_ok();
-                    outcome = outcome.and(result.map_err(failed("user", steps[*at].user)));
-                }
+                outcome?;
             }
-        }
-        changes.extend(steps.iter().zip(is_done).filter_map(|(step, is_done)| step.line.clone().filter(|_| is_done)));
-        outcome
-    }
-
-    async fn apply_user(
-        &self,
-        user: &UserDefinition,
-        variants: &Variants,
-        random_password: &str,
-        changes: &mut Vec<String>,
-    ) -> Result<()> {
-        let name = &*user.name;
-        let password = user.password.as_deref().unwrap_or(random_password);
-        let settings = UserSettings { password: Some(password), ..UserSettings::default() };
-        if variants.is_empty() {
-            self.cmd.change_user(name, UserChange::Create(settings)).await?;
-            changes.push(format!("created user {name}"));
-        }
-        // Without a catalog, a new broker starts without the cluster's users.
-        for broker in self.brokers.iter().filter(|_| !variants.is_empty()) {
-            if variants.iter().all(|(_, brokers)| !brokers.contains(&broker.name)) {
-                let mut cmd = self.cmd.without_notes();
-                cmd.flags.insert("brokerAddr".into(), broker.address.clone());
-                cmd.change_user(name, UserChange::Create(settings)).await?;
-                changes.push(format!("created user {name} on {}", broker.name));
-            }
-        }
-        for policy in &user.policies {
-            // A NameServer may lack a permission that all brokers have.
-            self.cmd.change_permissions(name, std::slice::from_ref(&policy.resource), &policy.change()).await?;
-            if variants.is_empty() || variants.iter().any(|(user, _)| policy.missing_entry(Some(user)).is_some()) {
-                changes.push(policy.describe(name));
-            }
-        }
-        if !variants.is_empty() && user.password.is_some() {
-            let line = self.describe_password(name, password).await?;
-            self.cmd.change_user(name, UserChange::Update(settings)).await?;
-            changes.extend(line);
         }
         Ok(())
-    }
-
-    fn warn_of_unlisted_permissions(
-        &self,
-        UserDefinition { name, policies, .. }: &UserDefinition,
-        variants: &Variants,
-    ) {
-        for resource in variants.iter().flat_map(|(user, _)| &user.permissions).map(|entry| &entry.resource) {
-            if policies.iter().all(|policy| policy.resource != *resource) {
-                self.cmd.note(format!(
-                    "warning: user {name} keeps an unlisted permission on {resource}; remove it in the console or with `skylark user revoke`"
-                ));
-            }
-        }
     }
 
     /// Describes the change of a password if any broker refuses a signature with it. Servers never reveal a password.
@@ -217,10 +156,12 @@ impl Cluster {
         let request = Request::Auth(Auth::GetUser { name });
         let credentials = Credentials::new(name, password);
         for broker in &self.brokers {
-            let response =
-                send_request(&Isolated(&*self.cmd.transport), &broker.address, &request, Some(&credentials)).await?;
-            if response.reason == Some(Reason::BadSignature) {
-                return Ok(Some(format!("changed the password of user {name}")));
+            match self.cmd.request_as(Some(&credentials), &broker.address, &request).await {
+                Err(error @ CommandError::Unreachable(..)) => return Err(error),
+                Err(error) if error.reason() == Some(Reason::BadSignature) => {
+                    return Ok(Some(format!("changed the password of user {name}")));
+                }
+                _ => {}
             }
         }
         Ok(None)

@@ -188,7 +188,9 @@ impl<H: DrainHost> Drain<'_, H> {
         if missing > 0 {
             let count = pluralize(missing, "message");
             let name = &source.name;
-            self.cluster.note_once(format!("warning: {count} of topic {topic} expired or could not be read on {name}"));
+            self.cluster
+                .cmd
+                .note_once(format!("warning: {count} of topic {topic} expired or could not be read on {name}"));
         }
         Ok(())
     }
@@ -219,7 +221,7 @@ impl Cluster {
     /// Makes the history that has moved from the retired broker `source` readable.
     pub(crate) async fn adopt_histories(&self, source: &str) -> Result<()> {
         for broker in self.brokers().into_iter().filter(|broker| broker.name != source) {
-            let mut topics = self.all_topic_configs(broker).await?;
+            let mut topics = self.cmd.topic_configs(&broker.address).await?;
             topics.retain(|topic| IncomingQueue::list(&topic.attributes).any(|queue| queue.source == source));
             for topic in topics {
                 // The offsets must be durable before the queues are readable.

@@ -210,7 +210,7 @@ impl<H: DrainHost> Drain<'_, H> {
 
     /// Gives the other brokers the groups and topics that they lack. A new topic is read-only at first.
     async fn copy_settings(&self, survey: &DrainSurvey) -> Result<()> {
-        let mut groups = self.cluster.group_configs(&survey.source.broker).await?;
+        let mut groups = self.cluster.cmd.group_configs(&survey.source.broker.address).await?;
         groups.retain(|group| !is_system_group(&group.name));
         for target in survey.targets() {
             self.cluster.copy_groups(&groups, &target.broker).await?;
@@ -330,7 +330,7 @@ impl<H: DrainHost> Drain<'_, H> {
 impl Cluster {
     /// Gives `target` the groups of a leaving broker, unless it has its own settings for them.
     pub(super) async fn copy_groups(&self, groups: &[GroupConfig], target: &Broker) -> Result<()> {
-        let existing = self.group_configs(target).await?;
+        let existing = self.cmd.group_configs(&target.address).await?;
         for group in groups {
             // A consumer's heartbeat creates a group with the default settings.
             let before = existing.iter().find(|other| other.name == group.name);

@@ -121,7 +121,7 @@ impl<H: DrainHost> Drain<'_, H> {
             let Some(status) = cluster.drain_status(broker, &[]).await? else { continue };
             let own =
                 [BrokerData { name: broker.name.clone(), cluster: status.cluster.clone(), ..BrokerData::default() }];
-            let topics = cluster.all_topic_configs(broker).await?.into_iter();
+            let topics = cluster.cmd.topic_configs(&broker.address).await?.into_iter();
             let (dead_letter_topics, topics): (Vec<_>, _) =
                 topics.partition(|it| retains_dead_letters(&it.name, &it.attributes));
             let topics = topics.into_iter().filter(|it| it.name == "BenchmarkTest" || !is_system_topic(&it.name, &own));
@@ -180,7 +180,8 @@ impl Cluster {
     }
 
     pub(super) async fn pending_dead_letters(&self, broker: &Broker) -> Result<Vec<DeadLetterQueue>> {
-        let topics: Vec<_> = self.all_topic_configs(broker).await?.into_iter().map(|config| config.name).collect();
+        let topics: Vec<_> =
+            self.cmd.topic_configs(&broker.address).await?.into_iter().map(|config| config.name).collect();
         let queues = self.broker_dead_letter_queues(broker, &topics).await?;
         Ok(queues.into_iter().filter(|queue| !queue.pending.is_empty()).collect())
     }

@@ -4,7 +4,7 @@ use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::names::RETRY_PREFIX;
 
 use crate::json::{Dictionary, Queue, json_types};
-use crate::operator::{GroupState, GroupUpdate, Member, QueueLag};
+use crate::operator::{GroupState, GroupUpdate, Member, QueueLag, QueueReset};
 
 /// A group's name, and its change on each broker.
 pub struct GroupPlan<'a>(pub &'a str, pub Vec<GroupUpdate>);
@@ -89,6 +89,22 @@ json_types! {
         group: group,
         /// The change on each broker, including those on which `after` equals `before`.
         brokers: updates,
+    }
+
+    /// The offsets that a reset changes.
+    Interface("ResetMoves") for &[QueueReset] as it => {
+        /// Each queue with its offset when the plan was made, and its new offset.
+        queues: it.iter().collect::<Vec<_>>(),
+        /// The number of messages that the group consumes again.
+        replayed: QueueReset::count_moves(it).0,
+        /// The number of messages that the group skips.
+        skipped: QueueReset::count_moves(it).1,
+    }
+
+    Inline for QueueReset as it => {
+        queue: Queue(&it.topic, &it.broker, it.queue),
+        from: it.from,
+        to: it.to,
     }
 
     Handwritten("SettingsChange<GroupSettings>") for GroupUpdate as it => {

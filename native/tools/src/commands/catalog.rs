@@ -108,7 +108,7 @@ async fn find(cluster: &Cluster) -> Result<CatalogView, CommandError> {
 async fn show(scope: &Scope, cluster: &Cluster) -> Result<(), CommandError> {
     let view = find(cluster).await?;
     let stamp = &view.status.stamp;
-    let overrides = cluster.catalog_overrides(&view).await?;
+    let overrides = cluster.cmd.catalog_rows(&view, None).await?;
     let copies = cluster.catalog_copies(Some(stamp.version)).await?;
     let server = |copy: &CatalogCopy| {
         json!({

@@ -6,24 +6,19 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use skylark_admin::{AdminResponse, CommandError};
+use skylark_admin::operator::Cluster;
+use skylark_admin::{CommandError, Invocation, Properties};
 use skylark_core::config::{BrokerConfig, SETTINGS};
-use skylark_core::ordered::OrdMap;
 use skylark_core::retention::DiskSpace;
-use skylark_core::settings::{find, properties};
-use skylark_core::wire::body::KeyValues;
-use skylark_core::wire::request::{Admin, Request};
+use skylark_core::settings::find;
 use skylark_file_store::disk_limit::{self, Threshold};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Waits until the disk of one of the named brokers is close to its limit, and returns the cause and the remedy.
-pub(super) async fn wait_for_limit<B>(
-    brokers: &OrdMap<String, B>,
-    send: impl AsyncFn(&B, &Request<'_>) -> Result<AdminResponse, CommandError>,
-) -> String {
-    let mut watches: FuturesUnordered<_> =
-        brokers.iter().map(async |(name, broker)| (name, watch(broker, &send).await)).collect();
+/// Waits until the disk of one of the brokers is close to its limit, and returns the cause and the remedy.
+pub(super) async fn wait_for_limit(cluster: &Cluster) -> String {
+    let watches = cluster.brokers().into_iter().map(async |it| (&it.name, watch(&cluster.cmd, &it.address).await));
+    let mut watches: FuturesUnordered<_> = watches.collect();
     while let Some((name, result)) = watches.next().await {
         match result {
             Ok(percent) => {
@@ -39,16 +34,13 @@ pub(super) async fn wait_for_limit<B>(
     std::future::pending().await
 }
 
-/// Waits until the disk of `broker` is close to its limit, and returns the limit in percent.
-async fn watch<B>(
-    broker: &B,
-    send: &impl AsyncFn(&B, &Request<'_>) -> Result<AdminResponse, CommandError>,
-) -> Result<u8, CommandError> {
+/// Waits until the disk of a broker is close to its limit, and returns the limit in percent.
+async fn watch(cmd: &Invocation, address: &str) -> Result<u8, CommandError> {
     let mut config = BrokerConfig::default();
-    for property in properties(&send(broker, &Request::Admin(Admin::Config)).await?.text()) {
+    for (key, value) in cmd.broker_settings(address).await? {
         // A value that only Apache's broker accepts leaves the default.
-        if let Some(setting) = find(SETTINGS, &property.key) {
-            let _ = (setting.set)(&mut config, &property.value);
+        if let Some(setting) = find(SETTINGS, &key) {
+            let _ = (setting.set)(&mut config, &value);
         }
     }
     let percent = disk_limit::percent(&config.retention);
@@ -56,9 +48,7 @@ async fn watch<B>(
     let mut last_growth = 0;
     loop {
         // The load itself reports a broker that does not respond.
-        if let Some((space, log_bytes)) =
-            send(broker, &Request::BrokerInfo).await.ok().and_then(|info| parse_usage(&info.body))
-        {
+        if let Some((space, log_bytes)) = cmd.runtime_info(address).await.ok().as_ref().and_then(parse_usage) {
             let (first_space, first_log_bytes) = *start.get_or_insert((space, log_bytes));
             let growth = log_bytes.saturating_sub(first_log_bytes);
             // Queue entries and the key index add up to a quarter.
@@ -74,8 +64,7 @@ async fn watch<B>(
 }
 
 /// Returns the log's disk and the log's size in bytes from a broker's runtime info.
-fn parse_usage(body: &[u8]) -> Option<(DiskSpace, u64)> {
-    let info: OrdMap<String, String> = KeyValues::decode(body).ok()?.entries.into_iter().collect();
+fn parse_usage(info: &Properties) -> Option<(DiskSpace, u64)> {
     let (total, free) = info.get("commitLogDirCapacity")?.strip_prefix("Total : ")?.split_once(", Free : ")?;
     let space =
         DiskSpace { total: parse_size(total).filter(|total| *total > 0)?, free: parse_size(free.strip_suffix('.')?)? };

@@ -7,12 +7,10 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Value, json};
+use skylark_admin::Invocation;
 pub use skylark_admin::operator::Cluster;
 use skylark_admin::operator::{Failure, UNCHANGED};
-use skylark_admin::{AdminResponse, Invocation};
-use skylark_core::wire::request::Request;
 
-use super::admin::transport::{self, KeepAlive, Tcp};
 use crate::args::cluster::ClusterArgs;
 use crate::terminal::{CommandError, escape, print_line};
 
@@ -29,26 +27,34 @@ pub struct Scope {
     pub connection: ClusterArgs,
 }
 
-/// Selects some brokers of the cluster.
+/// A [`Scope`] that can be limited to some brokers.
 #[derive(Debug, Args)]
-pub struct BrokerFilter {
+pub struct BrokerScope {
     /// Apply only to this broker (name or HOST:PORT) instead of all brokers; can be repeated.
     #[arg(long = "broker", short = 'b', value_name = "BROKER")]
-    pub names: Vec<String>,
+    pub brokers: Vec<String>,
+    #[command(flatten)]
+    scope: Scope,
+}
+
+impl std::ops::Deref for BrokerScope {
+    type Target = Scope;
+
+    fn deref(&self) -> &Scope {
+        &self.scope
+    }
 }
 
 impl Scope {
-    pub fn invocation(&self, link: impl skylark_admin::Transport + 'static) -> Result<Invocation, CommandError> {
-        transport::set_tls(self.connection.tls.connector()?);
-        let namesrvs = self.connection.namesrv.split(';').map(Into::into).collect();
-        let mut invocation = Invocation::new(link, namesrvs, self.connection.auth.credentials()?);
+    pub fn invocation(&self) -> Result<Invocation, CommandError> {
+        let mut invocation = self.connection.invocation(None)?;
         invocation.flags.extend(self.cluster.clone().map(|name| ("clusterName".into(), name)));
         Ok(invocation)
     }
 
     /// Finds the `selected` brokers. If none is selected, finds the brokers that host `topic`, or else all brokers.
     pub async fn discover(&self, selected: &[String], topic: Option<&str>) -> Result<Cluster, CommandError> {
-        Ok(Cluster::discover(self.invocation(KeepAlive::default())?, selected, topic).await?)
+        Ok(Cluster::discover(self.invocation()?, selected, topic).await?)
     }
 
     /// Like [`Self::discover`], but a known broker that is down makes the result incomplete.
@@ -64,12 +70,6 @@ impl Scope {
             cluster.warn_absent().await;
             print_notes(cluster.take_notes());
         }
-    }
-
-    /// Sends one request and returns its successful response.
-    pub async fn request(&self, address: &str, request: &Request<'_>) -> Result<AdminResponse, CommandError> {
-        let Invocation { transport, credentials, .. } = self.invocation(Tcp)?;
-        Ok(skylark_admin::send_request(&*transport, address, request, credentials.as_ref()).await?.into_result()?)
     }
 
     /// Prints the object `json` or calls `print_text`, depending on `--json`. Fails if the result is incomplete.

@@ -3,17 +3,14 @@
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::json;
 use skylark_admin::json::Json as _;
-use skylark_admin::operator::{self, PermissionChange, UserChange, UserSettings};
+use skylark_admin::operator::{self, PermissionChange, UserChange, UserSettings, parse_action};
 use tokio::io::BufReader;
 
-use super::admin::transport::Tcp;
-use super::scope::{Cluster, Scope, print_notes, print_sentence};
+use super::scope::{Scope, print_notes, print_sentence};
 use crate::terminal::confirm::{Confirmation, can_ask};
 use crate::terminal::lines::Lines;
 use crate::terminal::table::{Cell, Table, Tone};
 use crate::terminal::{CommandError, escape, pluralize, print_line};
-
-const ACTIONS: [&str; 8] = ["Pub", "Sub", "Create", "Update", "Delete", "Get", "List", "All"];
 
 /// Options for `skylark user`.
 #[derive(Debug, Args)]
@@ -166,11 +163,6 @@ struct Revoke {
     target: Target,
 }
 
-fn parse_action(text: &str) -> Result<String, String> {
-    let action = ACTIONS.into_iter().find(|action| action.eq_ignore_ascii_case(text.trim()));
-    action.map(Into::into).ok_or_else(|| format!("expected one of {}", ACTIONS.join(", ").to_lowercase()))
-}
-
 impl User {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
         let user_type = |kind: &str| if kind == "super" { "Super" } else { "Normal" };
@@ -187,7 +179,7 @@ impl User {
                 let settings =
                     UserSettings { password: None, kind: kind.as_deref().map(user_type), status: status.as_deref() };
                 if UserChange::Update(settings).can_lock_out() {
-                    target.refuse_lockout(&target.scope.discover(&[], None).await?).await?;
+                    target.scope.discover(&[], None).await?.refuse_lockout(&target.name).await?;
                 }
                 let password = password.read().await?;
                 if password.is_none() && kind.is_none() && status.is_none() {
@@ -290,13 +282,8 @@ impl Target {
         })
     }
 
-    async fn refuse_lockout(&self, cluster: &Cluster) -> Result<(), CommandError> {
-        cluster.refuse_lockout(&self.name).await.map_err(|error| CommandError::Failed(escape::line(&error.to_string())))
-    }
-
     async fn change(&self, verb: &str, change: UserChange<'_>) -> Result<(), CommandError> {
-        // A creation checks passwords with differently signed requests, which must not share a connection.
-        let invocation = self.scope.invocation(Tcp)?;
+        let invocation = self.scope.invocation()?;
         let result = invocation.change_user(&self.name, change).await;
         print_notes(invocation.notes.take());
         self.print_change(verb, &result?);
@@ -313,7 +300,7 @@ impl Target {
         let topics = topic.iter().map(|name| format!("Topic:{name}"));
         let groups = group.iter().map(|name| format!("Group:{name}"));
         let resources: Vec<_> = topics.chain(groups).chain(resource.iter().map(normalize)).collect();
-        let invocation = self.scope.invocation(Tcp)?;
+        let invocation = self.scope.invocation()?;
         let result = invocation.change_permissions(&self.name, &resources, change).await;
         print_notes(invocation.notes.take());
         self.print_change(&format!("{verb} {} for", resources.join(", ")), &result?);
@@ -322,7 +309,7 @@ impl Target {
 
     /// Consuming needs `Sub` on a group too, and the tools group has no offsets that an application depends on.
     async fn grant_console(&self, source_ips: &[String]) -> Result<(), CommandError> {
-        let invocation = self.scope.invocation(Tcp)?;
+        let invocation = self.scope.invocation()?;
         let mut servers = Vec::new();
         for (resource, actions) in [
             ("Cluster:*", "Get List"),
@@ -374,10 +361,10 @@ impl DeleteUser {
         let dry_run = self.confirmation.dry_run;
         let cluster = scope.discover(&[], None).await?;
         let users = cluster.users(Some(name)).await;
-        if users.is_empty() && !scope.invocation(Tcp)?.has_user(name).await? {
+        if users.is_empty() && !cluster.cmd.has_user(name).await? {
             return Err(cluster.not_found("user", name).into());
         }
-        self.target.refuse_lockout(&cluster).await?;
+        cluster.refuse_lockout(name).await?;
         let servers = cluster.servers_with_initial_user(name).await?.join(", ");
         if !servers.is_empty() && !cluster.catalog().await.is_some_and(|view| view.status.shares_users) {
             print_notes(vec![format!(

@@ -7,6 +7,8 @@ import type { OffsetRange } from "../queue-merge.js";
 import type * as Glue from "../wasm/admin.js";
 import type { PartialResult, ServerFailure } from "./types.js";
 
+export const DLQ_PREFIX = "%DLQ%";
+
 /** The error that the module reports instead of a result. */
 export interface CommandFailure {
   readonly failure?: string;

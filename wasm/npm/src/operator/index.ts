@@ -1,11 +1,10 @@
 // Implements `Commands.operator` with the operations of the admin module.
 
 import { maybe, text } from "../check.js";
-import { countDeadLetters, DLQ_PREFIX } from "../dead-letter-queues.js";
 import { tell, UsageError } from "../errors.js";
 import { warnUnknown } from "../unknown-options.js";
 import * as args from "./args.js";
-import { type Backend, call, mergeFailures } from "./calls.js";
+import { type Backend, call, DLQ_PREFIX, mergeFailures } from "./calls.js";
 import type {
   BrokerHistory,
   ChangeResult,
@@ -13,15 +12,13 @@ import type {
   GroupPlan,
   MessagePosition,
   Operator,
-  PartialResult,
   PlanOptions,
   ResendOptions,
   ResendResult,
+  ResetMoves,
   ResetPlan,
   TopicPlan,
 } from "./types.js";
-
-type ResetMoves = Pick<ResetPlan, "queues"> & PartialResult;
 
 // A page that only monitors a cluster does not load the code that reads messages.
 const pages = (): Promise<typeof import("../message-pages.js")> => import("../message-pages.js");
@@ -117,14 +114,14 @@ export function createOperator(backend: Backend): Operator {
       warnUnknown("operator.planReset", options, ["signal", "topics"]);
       const topics = maybe(args.names, options.topics, "topics");
       const request = { ...groupScope(group), topics, timestamp: resetTimestamp(to) };
-      return summarizeReset(group, to, await read("planReset", request, options));
+      return { group, to, ...(await read<ResetMoves>("planReset", request, options)) };
     },
     async applyReset(plan) {
       const selected = planBrokers(plan?.queues?.map(({ queue }) => queue));
       for (const { queue, to } of plan.queues) args.position({ queue, offset: to });
       const request = { ...groupScope(plan.group), selected, queues: plan.queues, timestamp: resetTimestamp(plan.to) };
       const result = await read<ResetMoves>("applyReset", request);
-      return summarizeReset(plan.group, plan.to, { ...result, failures: mergeFailures(result, plan) });
+      return { group: plan.group, to: plan.to, ...result, failures: mergeFailures(result, plan) };
     },
     async deleteGroup(group) {
       return read("deleteGroup", groupScope(group));
@@ -149,7 +146,7 @@ export function createOperator(backend: Backend): Operator {
     },
 
     async countDeadLetters(options) {
-      return countDeadLetters(backend, options?.signal);
+      return read("countDeadLetters", {}, options);
     },
     async listDeadLetters(group, options = {}) {
       warnUnknown("operator.listDeadLetters", options, [
@@ -288,11 +285,6 @@ async function apply(
 function resetTimestamp(to: ResetPlan["to"]): number {
   if (to === "earliest") return 0;
   return to === "latest" ? -1 : args.timestamp(to, "reset target", '"earliest", "latest" or a valid Date');
-}
-
-function summarizeReset(group: string, to: ResetPlan["to"], moves: ResetMoves): ResetPlan {
-  const sum = (sign: number) => moves.queues.reduce((total, at) => total + Math.max(0, (at.to - at.from) * sign), 0);
-  return { group, to, ...moves, replayed: sum(-1), skipped: sum(1) };
 }
 
 function positionsOf(group: string, selection: "pending" | readonly MessagePosition[]): object[] | undefined {

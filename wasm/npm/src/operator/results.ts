@@ -4,6 +4,17 @@
 import type { QueueRef } from "../types.js";
 import type { Action, MessagePosition, PartialResult, SettingsChange } from "./types.js";
 
+/** An entry of a ConsumeQueue, which points to a record in the CommitLog. */
+export interface ConsumeQueueEntry {
+  readonly queue: QueueRef;
+  readonly offset: number;
+  readonly commitLogOffset: number;
+  /** The record's size in bytes. */
+  readonly size: number;
+  /** The hash of the message's tag. */
+  readonly tagsCode: number;
+}
+
 /** A consumer group, merged from all brokers. */
 export interface ConsumerGroup {
   /** The group's name. */
@@ -27,6 +38,16 @@ export interface ConsumerGroup {
   readonly lag: number | null;
   /** The group's position in each queue, sorted by topic, broker and ID. Retry topics come last. */
   readonly queues: readonly GroupQueue[];
+}
+
+/** The number of a group's dead letters. */
+export interface DeadLetterCount {
+  /** The number of dead letters that are neither resent nor dismissed. */
+  readonly pending: number;
+  /** The number of stored dead letters. A resent one stays stored until retention removes it. */
+  readonly total: number;
+  /** The number of dismissed dead letters. */
+  readonly dismissed: number;
 }
 
 /** A message that a broker has accepted, but has not delivered to its topic. */
@@ -183,6 +204,65 @@ export interface LiteTopicPage extends PartialResult {
   readonly next: string | null;
 }
 
+/** The outcome of a message in one consumer group. */
+export interface MessageOutcome {
+  /** The group's name. */
+  readonly group: string;
+  /**
+   * - `waiting`: the broker has not delivered it.
+   * - `inFlight`: a consumer has it, and has not committed or acknowledged it.
+   * - `failed`: a delivery has failed, and another one follows.
+   * - `deadLettered`: its latest copy is in the dead-letter queue.
+   * - `filtered`: the group's filter excludes it.
+   * - `beforeStart`: the group began to read after it.
+   * - `passed`: the group's offset has passed it and its retries. A reset that skips it has the same effect.
+   * - `unknown`: the group is broadcasting, or a broker or a permission is missing.
+   */
+  readonly status:
+    | "unknown"
+    | "waiting"
+    | "inFlight"
+    | "failed"
+    | "deadLettered"
+    | "filtered"
+    | "beforeStart"
+    | "passed";
+  /** A coarser form of `status`. `consumed` means only that the group's offset has passed the message. */
+  readonly state: "pending" | "consumed" | "filtered" | "retrying" | "deadLettered" | "unknown";
+  /** The number of messages ahead of it in its queue, if it is pending. Otherwise 0. */
+  readonly ahead: number;
+  /** The time at which the next delivery is due, or null. */
+  readonly nextAttemptAt: Date | null;
+  /** The last consumer's error, or null if the broker has none. */
+  readonly error: string | null;
+  /** The store time of each retry, oldest first. A retry appears when its delay has passed. */
+  readonly retries: readonly Date[];
+  /** The latest time at which it became a dead letter, or null. */
+  readonly deadLetteredAt: Date | null;
+}
+
+/** The result of `getMessageStorage`. */
+export interface MessageStorage extends PartialResult {
+  readonly entry: ConsumeQueueEntry;
+  /** The record as the CommitLog stores it. */
+  readonly record: Uint8Array;
+  /** The record's fields in order, each with its length in bytes. */
+  readonly fields: readonly {
+    readonly name: string;
+    readonly length: number;
+  }[];
+  /** Up to four records before and four after this one, in log order. */
+  readonly neighbors: readonly ConsumeQueueEntry[];
+  /** The number of topics that `neighbors` omits: those that the user may not read, and all but the first 200. */
+  readonly unsearchedTopics: number;
+  /** The registered brokers of this name. `hasRecord` is null if the request failed with `error`. */
+  readonly replicas: readonly {
+    readonly address: string;
+    readonly hasRecord: boolean | null;
+    readonly error: string | null;
+  }[];
+}
+
 /** An entry of a user's ACL. */
 export interface Permission {
   /** A pattern such as `Topic:orders-*`. */
@@ -195,6 +275,20 @@ export interface Permission {
   readonly sourceIps: readonly string[];
   /** Whether the entry applies only if no other entry matches. `grant` and `revoke` do not change such entries. */
   readonly fallback: boolean;
+}
+
+/** The offsets that a reset changes. */
+export interface ResetMoves {
+  /** Each queue with its offset when the plan was made, and its new offset. */
+  readonly queues: readonly {
+    readonly queue: QueueRef;
+    readonly from: number;
+    readonly to: number;
+  }[];
+  /** The number of messages that the group consumes again. */
+  readonly replayed: number;
+  /** The number of messages that the group skips. */
+  readonly skipped: number;
 }
 
 /** A topic on all brokers. */

@@ -16,8 +16,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use serde_json::Value;
-use skylark_admin::send_request;
-use skylark_core::wire::body::ClusterInfo;
+use skylark_admin::Invocation;
 use skylark_core::wire::request::{Admin, Request};
 use skylark_core::wire::sign::Credentials;
 use skylark_tools::commands::admin::transport::Tcp;
@@ -230,26 +229,16 @@ fn orphaned_store_warnings(dir: &Path, topology: &Topology) -> Vec<String> {
 
 /// Queries a NameServer for the current leader of each Raft group, and updates the ids and roles in `state`.
 async fn find_leaders(state: &mut Value, credentials: Option<&Credentials>) {
-    let namesrvs = state["namesrv"].as_str().unwrap_or_default().to_owned();
-    let Some(brokers) =
-        state["brokers"].as_array_mut().filter(|entries| entries.iter().any(|entry| entry["role"] == "follower"))
-    else {
-        return;
-    };
-    for namesrv in namesrvs.split(';') {
-        let Ok(response) = send_request(&Tcp, namesrv, &Request::ClusterInfo, credentials).await else { continue };
-        let Ok(info) = ClusterInfo::decode(&response.body) else { continue };
-        for (id, address) in info.brokers.iter().flat_map(|broker| &broker.addresses) {
-            for broker in
-                brokers.iter_mut().filter(|entry| entry["address"] == **address && entry["role"] == "follower")
-            {
-                broker["id"] = (*id).into();
-                if *id == 0 {
-                    broker["role"] = "leader".into();
-                }
-            }
+    let namesrvs = state["namesrv"].as_str().unwrap_or_default().split(';').map(String::from).collect();
+    let brokers = state["brokers"].as_array_mut().into_iter().flatten();
+    let mut nodes: Vec<_> = brokers.filter(|entry| entry["role"] == "follower").collect();
+    let cmd = Invocation::new(Tcp::default(), namesrvs, credentials.cloned());
+    let listed = if nodes.is_empty() { Vec::new() } else { cmd.listed_brokers().await.unwrap_or_default() };
+    for (id, address) in listed.iter().flat_map(|broker| &broker.addresses) {
+        for node in nodes.iter_mut().filter(|node| node["address"] == **address) {
+            node["id"] = (*id).into();
+            node["role"] = if *id == 0 { "leader" } else { "follower" }.into();
         }
-        return;
     }
 }
 
@@ -262,13 +251,13 @@ async fn wait_until_formed(
     let started = Instant::now();
     let mut warned = false;
     let expected = topology.masters * topology.replicas_per_name();
+    let invocation = |to: &Endpoint| Invocation::new(Tcp::default(), vec![to.address.clone()], credentials.cloned());
     for namesrv in endpoints.iter().filter(|endpoint| endpoint.id.is_none()) {
+        let cmd = invocation(namesrv);
         loop {
-            let response =
-                send_request(&Tcp, &namesrv.address, &Request::ClusterInfo, credentials).await?.into_result()?;
-            let info = ClusterInfo::decode(&response.body)?;
-            let has_masters = info.brokers.iter().all(|broker| broker.addresses.iter().any(|(id, _)| *id == 0));
-            if has_masters && info.brokers.iter().map(|broker| broker.addresses.len()).sum::<usize>() >= expected {
+            let brokers = cmd.listed_brokers().await?;
+            let has_masters = brokers.iter().all(|broker| broker.master().is_some());
+            if has_masters && brokers.iter().map(|broker| broker.addresses.len()).sum::<usize>() >= expected {
                 break;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -276,10 +265,8 @@ async fn wait_until_formed(
     }
     for master in endpoints.iter().filter(|endpoint| endpoint.id == Some(0) && topology.raft_nodes == 0) {
         loop {
-            let response = send_request(&Tcp, &master.address, &Request::Admin(Admin::HaStatus), credentials)
-                .await?
-                .into_result()?
-                .json()?;
+            let response =
+                invocation(master).request(&master.address, &Request::Admin(Admin::HaStatus)).await?.json()?;
             if response["inSyncSlaveNums"].as_u64() >= Some(topology.slaves as u64) {
                 break;
             }

@@ -15,7 +15,7 @@ use skylark_core::config::{BrokerConfig, Role};
 use skylark_file_store::{OsFileSystem, read_table};
 use skylark_namesrv::NamesrvConfig;
 use skylark_tools::args::paths;
-use skylark_tools::commands::scope::{BrokerFilter, Scope};
+use skylark_tools::commands::scope::BrokerScope;
 use skylark_tools::eprint_line;
 use skylark_tools::terminal::table::Table;
 use skylark_tools::terminal::{CommandError, print_line};
@@ -89,9 +89,7 @@ struct Describe {
     #[arg(value_name = "KEY")]
     keys: Vec<String>,
     #[command(flatten)]
-    brokers: BrokerFilter,
-    #[command(flatten)]
-    scope: Scope,
+    scope: BrokerScope,
 }
 
 impl Config {
@@ -129,7 +127,7 @@ impl Config {
 
 impl Describe {
     async fn run(self) -> Result<(), CommandError> {
-        let cluster = self.scope.discover(&self.brokers.names, None).await?;
+        let cluster = self.scope.discover(&self.scope.brokers, None).await?;
         let mut settings = cluster.broker_settings().await;
         let is_unknown = |key: &&String| !settings.is_empty() && settings.iter().all(|setting| setting.key != **key);
         if let Some(key) = self.keys.iter().find(is_unknown) {

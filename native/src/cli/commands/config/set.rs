@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::{Value, json};
 use skylark_core::config::shared::RETENTION;
-use skylark_tools::commands::scope::{Scope, print_notes, print_sentence};
+use skylark_tools::commands::scope::{Cluster, Scope, print_notes, print_sentence};
 use skylark_tools::terminal::CommandError;
 
 #[derive(Debug, Args)]
@@ -27,19 +27,22 @@ impl Set {
         if let Some((key, _)) = self.settings.iter().find(|(key, _)| !keys.insert(key)) {
             return Err(CommandError::Usage(format!("{key} is given twice, so nothing was changed; pass one value")));
         }
-        let cluster = self.scope.discover(&[], None).await?;
-        cluster.skip_brokers_without_master();
-        let brokers = cluster.set_broker_settings(&self.settings).await?;
+        let cmd = self.scope.invocation()?;
+        let brokers = cmd.set_broker_settings(&self.settings).await?;
         if self.settings.iter().any(|(key, _)| key == RETENTION) {
             print_notes(vec![format!(
                 "note: a shorter {RETENTION} deletes nothing for a day; to end that day, run: skylark admin deleteExpiredCommitLog"
             )]);
         }
         let settings: Value = self.settings.iter().cloned().collect();
-        self.scope.report(&cluster, json!({ "settings": settings, "brokers": brokers }), || {
-            for (key, value) in &self.settings {
-                print_sentence(&format!("Set {key} to {value} on {}.", brokers.join(", ")));
-            }
-        })
+        self.scope.report(
+            &Cluster::with_brokers(cmd, Vec::new()),
+            json!({ "settings": settings, "brokers": brokers }),
+            || {
+                for (key, value) in &self.settings {
+                    print_sentence(&format!("Set {key} to {value} on {}.", brokers.join(", ")));
+                }
+            },
+        )
     }
 }

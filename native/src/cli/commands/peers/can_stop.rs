@@ -6,7 +6,7 @@ use clap::Args;
 use skylark_admin::diagnosis::{stop, survey};
 use skylark_tools::args::cluster::ClusterArgs;
 use skylark_tools::args::time::parse_std_duration;
-use skylark_tools::commands::status::probe::{DEFAULT_TIMEOUT, Patience, prober};
+use skylark_tools::commands::status::probe::{DEFAULT_TIMEOUT, Patience};
 use skylark_tools::terminal::{CommandError, escape, print_line};
 
 use crate::cli::commands::config::parse_name;
@@ -32,7 +32,7 @@ impl CanStop {
             let other = HostName::of(address);
             other == *host || other.resolve().iter().any(|ip| ips.contains(ip))
         };
-        let prober = prober(&self.cluster, DEFAULT_TIMEOUT)?;
+        let prober = self.cluster.invocation(Some(DEFAULT_TIMEOUT))?;
         let mut patience = Patience::new(self.wait);
         loop {
             let obstacles = stop::obstacles(&survey::collect(&prober, &[]).await, &is_on_host).ok_or_else(|| {

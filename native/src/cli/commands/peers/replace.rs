@@ -20,7 +20,7 @@ use skylark_tools::args::cluster::ClusterArgs;
 use skylark_tools::args::paths;
 use skylark_tools::args::time::parse_std_duration;
 use skylark_tools::commands::scope::print_sentence;
-use skylark_tools::commands::status::probe::{DEFAULT_TIMEOUT, Patience, prober};
+use skylark_tools::commands::status::probe::{DEFAULT_TIMEOUT, Patience};
 use skylark_tools::terminal::confirm::Confirmation;
 use skylark_tools::terminal::{CommandError, escape, print_line};
 
@@ -62,7 +62,7 @@ impl Replace {
         let files = HostFiles::read(&self.dir)?;
         let is_old_listed = files.lists(old);
         let files = files.replace_host(old, new)?;
-        let prober = prober(&self.cluster, DEFAULT_TIMEOUT)?;
+        let prober = self.cluster.invocation(Some(DEFAULT_TIMEOUT))?;
         let mut patience = Patience::new(self.wait);
         let plan = self.plan(&prober, &files, &mut patience).await?;
         if !is_old_listed && plan.add.is_none() && plan.remove.is_none() {

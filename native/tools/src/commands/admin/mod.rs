@@ -15,6 +15,7 @@ use skylark_admin::{COMMANDS, CommandOutput, CommandSpec, FLAGS, Invocation};
 use skylark_client::ClientConfig;
 use skylark_core::ordered::OrdMap;
 
+use super::scope::print_notes;
 use crate::args::cluster::ClusterArgs;
 use crate::args::credentials::CredentialArgs;
 use crate::args::time;
@@ -126,32 +127,15 @@ impl Admin {
         if self.name == send::NAME {
             return self.send_message().await;
         }
-        transport::set_tls(crate::args::cluster::TlsArgs::from_arg_matches(&self.matches)?.connector()?);
         if let Some(subject) = COMMANDS.iter().find(|spec| spec.name == self.name).and_then(|spec| spec.destroys) {
             let confirmation = Confirmation { yes: self.flag("yes"), dry_run: self.flag("dry-run") };
             confirmation.ask(&format!("{} cannot be undone.", self.name), self.get(subject).unwrap_or_default())?;
         }
-        let invocation = Invocation {
-            flags: self.flags()?,
-            namesrvs: self.get("namesrvAddr").unwrap_or_default().split(';').map(ToOwned::to_owned).collect(),
-            transport: std::rc::Rc::new(transport::Tcp),
-            credentials: CredentialArgs::from_arg_matches(&self.matches)?.credentials()?,
-            dry_run: self.flag("dry-run"),
-            planned: std::rc::Rc::default(),
-            notes: Vec::new().into(),
-            version_4: std::cell::RefCell::default(),
-        };
+        let invocation = self.cluster()?.invocation(None)?;
+        let invocation = Invocation { flags: self.flags()?, dry_run: self.flag("dry-run"), ..invocation };
         let result = invocation.run(self.name).await;
-        for note in invocation.notes.take() {
-            eprint_line!("{}", escape::line(&note));
-        }
-        let output = result.map_err(|error| match error {
-            skylark_admin::CommandError::Usage(message) => CommandError::Usage(message),
-            skylark_admin::CommandError::Failed(message) | skylark_admin::CommandError::Refused(.., message) => {
-                CommandError::Failed(escape::line(&message))
-            }
-        })?;
-        self.print_output(output, &invocation.planned.take());
+        print_notes(invocation.notes.take());
+        self.print_output(result.map_err(CommandError::of_operation)?, &invocation.planned.take());
         Ok(())
     }
 
@@ -162,17 +146,21 @@ impl Admin {
             self.print_output(CommandOutput::Done(String::new()), &[planned]);
             return Ok(());
         }
-        let cluster = ClusterArgs {
-            namesrv: self.get("namesrvAddr").unwrap_or_default().into(),
-            tls: FromArgMatches::from_arg_matches(&self.matches)?,
-            auth: FromArgMatches::from_arg_matches(&self.matches)?,
-        };
+        let cluster = self.cluster()?;
         let config = ClientConfig { trace: message.trace == Some(true), ..cluster.client_config()? };
         let client = cluster.connect_with(config).await?;
         let output = message.send(&client.producer("skylark-admin")?).await;
         client.close().await;
         self.print_output(output?, &[]);
         Ok(())
+    }
+
+    fn cluster(&self) -> Result<ClusterArgs, CommandError> {
+        Ok(ClusterArgs {
+            namesrv: self.get("namesrvAddr").unwrap_or_default().into(),
+            tls: FromArgMatches::from_arg_matches(&self.matches)?,
+            auth: FromArgMatches::from_arg_matches(&self.matches)?,
+        })
     }
 
     fn get(&self, name: &str) -> Option<&str> {

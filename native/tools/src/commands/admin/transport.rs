@@ -1,12 +1,11 @@
-//! The transports for admin requests: [`Tcp`] opens a connection for each request, and [`KeepAlive`] reuses them.
+//! The transport for admin requests.
 
 use std::cell::RefCell;
 use std::io;
-use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::future::LocalBoxFuture;
-use skylark_admin::{Exchange, MIN_WINDOW, Transport};
+use skylark_admin::{Exchange, Invocation, MIN_WINDOW, Transport};
 use skylark_client::Connector;
 use skylark_client::internal::socket;
 use skylark_client::internal::socket::Socket;
@@ -17,7 +16,9 @@ use skylark_core::wire::reason::Reason;
 use skylark_core::wire::response::Response;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf};
 
+use crate::args::cluster::ClusterArgs;
 use crate::net::exchange::Parsed;
+use crate::terminal::CommandError;
 
 /// The time for which a request may make no progress. It exceeds the 10 s for which a broker waits when it forwards a
 /// request to a consumer, so that the broker's response arrives first.
@@ -31,67 +32,44 @@ const MAX_IDLE: Duration = Duration::from_secs(1);
 /// a round takes less than this.
 const ROUND_TIME: Duration = Duration::from_millis(250);
 
-/// The path to the cluster that the connection options name.
-static DEFAULT_PATH: NetworkPath = NetworkPath { tls: OnceLock::new(), front_doors: Mutex::new(Vec::new()) };
-
-/// The means to reach the servers of one cluster.
-struct NetworkPath {
-    /// Unset means plaintext.
-    tls: OnceLock<Connector>,
-    /// The NameServer addresses that have turned out to be front doors, the latest one last.
-    front_doors: Mutex<Vec<String>>,
-}
-
-/// Connects to a server, through the front door if the cluster is behind one.
-async fn dial(path: &NetworkPath, address: &str) -> io::Result<Socket> {
-    let doors = path.front_doors.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    if let Some(door) = doors.last().filter(|_| doors.iter().all(|door| door != address)) {
-        let (mut socket, _) = socket::dial(door, path.tls.get()).await?;
-        let response = crate::net::exchange::exchange(&mut socket, &tunnel_request(address)).await?;
-        match Code(response.frame().code()) {
-            Code::SUCCESS => return Ok(socket),
-            // The address may be that of another front door.
-            _ if Response::from_frame(response.frame()).reason() == Some(Reason::NotRegistered) => {}
-            _ => return Err(io::Error::other(response.frame().remark())),
-        }
-    }
-    Ok(socket::dial(address, path.tls.get()).await?.0)
-}
-
-/// Enables TLS for all later requests if `tls` is `Some`.
-pub fn set_tls(tls: Option<Connector>) {
-    if let Some(tls) = tls {
-        let _ = DEFAULT_PATH.tls.set(tls);
+impl ClusterArgs {
+    /// Returns the context for admin requests. With a `time_limit`, each response must be complete within that time.
+    pub fn invocation(&self, time_limit: Option<Duration>) -> Result<Invocation, CommandError> {
+        let transport = Tcp { time_limit, ..Tcp::new(self.tls.connector()?) };
+        Ok(Invocation::new(transport, self.namesrv.split(';').map(Into::into).collect(), self.auth.credentials()?))
     }
 }
 
-/// Sends admin requests over TCP.
-pub struct Tcp;
-
-impl Transport for Tcp {
-    fn exchange<'a>(&'a self, address: &'a str, frame: Vec<u8>) -> Exchange<'a> {
-        Box::pin(async { KeepAlive::default().send(address, frame).await })
-    }
-
-    fn sleep(&self, duration: Duration) -> LocalBoxFuture<'_, ()> {
-        Box::pin(tokio::time::sleep(duration))
-    }
-}
-
-/// Sends admin requests over TCP, for commands that send many requests with the same credentials.
+/// Sends admin requests to one cluster, and reuses its connections.
 #[derive(Default)]
-pub struct KeepAlive {
+pub struct Tcp {
+    tls: Option<Connector>,
+    time_limit: Option<Duration>,
+    /// The NameServer addresses that have turned out to be front doors, the latest one last.
+    front_doors: RefCell<Vec<String>>,
     /// Each idle connection, with its address and the time of its last response.
     idle: RefCell<Vec<(String, Instant, Socket)>>,
-    /// Replaces [`DEFAULT_PATH`].
-    path: Option<NetworkPath>,
 }
 
-impl KeepAlive {
-    /// Returns a transport with its own TLS settings and front doors, for a command that uses several clusters.
-    pub fn with_tls(tls: Option<Connector>) -> Self {
-        let path = NetworkPath { tls: tls.map_or_default(OnceLock::from), front_doors: Mutex::default() };
-        Self { path: Some(path), ..Self::default() }
+impl Tcp {
+    pub fn new(tls: Option<Connector>) -> Self {
+        Self { tls, ..Self::default() }
+    }
+
+    /// Connects to a server, through the front door if the cluster is behind one.
+    async fn dial(&self, address: &str) -> io::Result<Socket> {
+        let doors = self.front_doors.borrow().clone();
+        if let Some(door) = doors.last().filter(|_| doors.iter().all(|door| door != address)) {
+            let (mut socket, _) = socket::dial(door, self.tls.as_ref()).await?;
+            let response = crate::net::exchange::exchange(&mut socket, &tunnel_request(address)).await?;
+            match Code(response.frame().code()) {
+                Code::SUCCESS => return Ok(socket),
+                // The address may be that of another front door.
+                _ if Response::from_frame(response.frame()).reason() == Some(Reason::NotRegistered) => {}
+                _ => return Err(io::Error::other(response.frame().remark())),
+            }
+        }
+        Ok(socket::dial(address, self.tls.as_ref()).await?.0)
     }
 
     /// Returns the most recently used connection, so that consecutive requests share one, as the writer of a lane must.
@@ -103,12 +81,13 @@ impl KeepAlive {
     }
 
     async fn send(&self, address: &str, frame: Vec<u8>) -> Result<Vec<u8>, String> {
-        Ok(self.send_all(address, &[frame]).await?.remove(0))
+        let limit = self.time_limit.unwrap_or(Duration::MAX);
+        let responses = tokio::time::timeout(limit, self.send_all(address, &[frame])).await;
+        Ok(responses.map_err(|_| format!("no response within {limit:?}"))??.remove(0))
     }
 
     /// Pipelines `frames` on one connection, and returns their responses in the order of the request IDs.
     async fn send_all(&self, address: &str, frames: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, String> {
-        let path = self.path.as_ref().unwrap_or(&DEFAULT_PATH);
         let idle = self.take_idle(address);
         let hint = if idle.is_none() { " (if it requires TLS, pass --tls)" } else { "" };
         let describe = |error: io::Error| match error.kind() {
@@ -117,23 +96,31 @@ impl KeepAlive {
         };
         let mut socket = match idle {
             Some(socket) => socket,
-            None => timed(Box::pin(dial(path, address))).await.map_err(describe)?,
+            None => timed(Box::pin(self.dial(address))).await.map_err(describe)?,
         };
         let mut responses = exchange(&mut socket, frames).await.map_err(describe)?;
         responses.sort_by_cached_key(|response| Parsed::new(response).map_or(0, |parsed| parsed.frame().opaque()));
-        if responses.iter().any(|it| Parsed::new(it).is_ok_and(|parsed| parsed.frame().field(TUNNELED).is_some())) {
-            let mut doors = path.front_doors.lock().unwrap_or_else(PoisonError::into_inner);
-            doors.retain(|door| door != address);
-            doors.push(address.into());
+        let last = Parsed::new(&responses[responses.len() - 1]).map_err(describe)?;
+        if last.frame().field(TUNNELED).is_some() {
+            self.front_doors.borrow_mut().retain(|door| door != address);
+            self.front_doors.borrow_mut().push(address.into());
         }
-        self.idle.borrow_mut().push((address.into(), Instant::now(), socket));
+        // A server may close the connection of a client that it refuses.
+        if Code(last.frame().code()) != Code::NO_PERMISSION {
+            self.idle.borrow_mut().push((address.into(), Instant::now(), socket));
+        }
         Ok(responses)
     }
 }
 
-impl Transport for KeepAlive {
+impl Transport for Tcp {
     fn exchange<'a>(&'a self, address: &'a str, frame: Vec<u8>) -> Exchange<'a> {
         Box::pin(self.send(address, frame))
+    }
+
+    fn exchange_isolated<'a>(&'a self, address: &'a str, frame: Vec<u8>) -> Exchange<'a> {
+        let isolated = Self { front_doors: self.front_doors.clone(), ..Self::new(self.tls.clone()) };
+        Box::pin(async move { isolated.send(address, frame).await })
     }
 
     fn exchange_all<'a>(&'a self, address: &'a str, frames: Vec<Vec<u8>>) -> Exchange<'a, Vec<Vec<u8>>> {

@@ -19,6 +19,7 @@ use super::report::{BenchProgress, BenchReport, Ending};
 use super::resources::BenchResources;
 use super::threads::Threads;
 use crate::bench::Schedule;
+use crate::commands::disk_watch;
 use crate::shutdown::ShutdownSignal;
 use crate::terminal::{CommandError, escape, pluralize};
 
@@ -103,7 +104,7 @@ impl Load {
     ) -> BenchReport {
         let run = Arc::new(Run::new(options, resources));
         let size = pluralize(options.size, "byte");
-        let brokers = pluralize(resources.broker_count(), "broker");
+        let brokers = pluralize(resources.masters.len(), "broker");
         eprint_line!("sending messages of {size} to topic {} on {brokers}", escape::line(&resources.topic));
         let mut senders = JoinSet::new();
         let mut receivers = JoinSet::new();
@@ -124,10 +125,11 @@ impl Load {
                 run.drain(options.timeout).await;
             }
         };
+        let cluster = resources.cluster();
         let ending = tokio::select! {
             () = finish => Ending::Completed,
             reason = run.supervise(options) => Ending::Aborted(reason),
-            reason = resources.wait_for_disk_limit() => Ending::Aborted(reason),
+            reason = disk_watch::wait_for_limit(&cluster) => Ending::Aborted(reason),
             () = stop.wait() => Ending::Interrupted,
         };
         run.report().stop_sending(run.measure_from.elapsed());
@@ -156,7 +158,7 @@ async fn wait_for_route(
     let route = loop {
         let route = client.admin().route(topic).await;
         let is_pending = match &route {
-            Ok(route) => route.queues.len() < resources.broker_count(),
+            Ok(route) => route.queues.len() < resources.masters.len(),
             Err(error) => error.kind == ErrorKind::Refused(Code::TOPIC_NOT_EXIST),
         };
         if !is_new || !is_pending || Instant::now() >= deadline {

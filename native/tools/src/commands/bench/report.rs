@@ -205,7 +205,7 @@ impl BenchReport {
         json!({
             "topic": resources.topic,
             "group": resources.group,
-            "brokers": resources.broker_count(),
+            "brokers": resources.masters.len(),
             "size": options.size,
             "inFlight": options.in_flight,
             "rate": options.rate,

@@ -5,16 +5,14 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
-use skylark_client::{Client, Code, Credentials, ErrorKind};
-use skylark_core::ordered::OrdMap;
-use skylark_core::wire::body::GroupConfig;
-use skylark_core::wire::request::{Admin, Body, Group, Namesrv, Request};
+use skylark_admin::Invocation;
+use skylark_admin::operator::{Broker, Cluster, Failure};
+use skylark_client::{Client, Code, ErrorKind};
+use skylark_core::wire::body::{BrokerData, GroupConfig};
+use skylark_core::wire::request::{Body, Group, Request};
 use skylark_core::wire::types::{TopicConfig, plain_config};
 
 use super::Bench;
-use crate::commands::admin::transport::{Tcp, set_tls};
-use crate::commands::disk_watch;
 use crate::terminal::{CommandError, escape};
 
 /// Maximum time for which a broker holds a pull of the benchmark's consumers.
@@ -28,38 +26,25 @@ pub(super) struct BenchResources {
     pub topic: String,
     /// `None` if there are no consumers.
     pub group: Option<String>,
-    /// The address of each master, by broker name.
-    masters: OrdMap<String, String>,
+    pub masters: Vec<Broker>,
     /// Whether the run has certainly created nothing.
     is_untouched: bool,
     /// Whether a consumer may have pulled from the brokers.
     is_ready: bool,
     client: Client,
-    namesrvs: String,
-    credentials: Option<Credentials>,
+    cmd: Invocation,
 }
 
 impl BenchResources {
     /// Chooses the names, and checks those that the user gave. Changes nothing.
     pub(super) async fn plan(options: &Bench) -> Result<Self, CommandError> {
         let client = options.connect().await?;
-        set_tls(options.cluster.tls.connector()?);
+        let cmd = options.cluster.invocation(None)?;
         let run_name = format!("skylark-bench-{:016x}", skylark_client::internal::seed());
         let topic = options.topic.clone().unwrap_or_else(|| run_name.clone());
         let group = (options.consumers > 0).then(|| options.group.clone().unwrap_or_else(|| run_name.clone()));
-        let namesrvs = options.cluster.namesrv.clone();
-        let credentials = options.cluster.auth.credentials()?;
-        let mut resources = Self {
-            run_name,
-            topic,
-            group,
-            masters: OrdMap::new(),
-            is_untouched: true,
-            is_ready: false,
-            client,
-            namesrvs,
-            credentials,
-        };
+        let mut resources =
+            Self { run_name, topic, group, masters: Vec::new(), is_untouched: true, is_ready: false, client, cmd };
         resources.masters = resources.find_masters().await?;
         if resources.masters.is_empty() {
             return Err(CommandError::Failed("no master is registered; run `skylark status` to see why".into()));
@@ -68,16 +53,9 @@ impl BenchResources {
         Ok(resources)
     }
 
-    pub(super) fn broker_count(&self) -> usize {
-        self.masters.len()
-    }
-
-    /// Waits until the load must stop to protect a master's disk, and returns the reason.
-    pub(super) async fn wait_for_disk_limit(&self) -> String {
-        disk_watch::wait_for_limit(&self.masters, async |address, request| {
-            skylark_admin::send_request(&Tcp, address, request, self.credentials.as_ref()).await?.into_result()
-        })
-        .await
+    /// Returns the masters, without the failures of earlier operations.
+    pub(super) fn cluster(&self) -> Cluster {
+        Cluster::with_brokers(self.cmd.clone(), self.masters.clone())
     }
 
     fn temporary_topic(&self) -> Option<&str> {
@@ -89,7 +67,7 @@ impl BenchResources {
     }
 
     /// Returns the masters of the user's topic, or all masters if the topic is temporary.
-    async fn find_masters(&self) -> Result<OrdMap<String, String>, CommandError> {
+    async fn find_masters(&self) -> Result<Vec<Broker>, CommandError> {
         let admin = self.client.admin();
         let topic = &self.topic;
         let brokers = match self.temporary_topic() {
@@ -103,7 +81,8 @@ impl BenchResources {
                 route => route?.brokers,
             },
         };
-        Ok(brokers.iter().filter_map(|broker| Some((broker.name.clone(), broker.master()?.to_owned()))).collect())
+        let master = |it: &BrokerData| Some(Broker { name: it.name.clone(), address: it.master()?.into() });
+        Ok(brokers.iter().filter_map(master).collect())
     }
 
     /// Refuses a group whose messages the benchmark would take away. The lookups fail for a new group, and for a user
@@ -128,29 +107,26 @@ impl BenchResources {
     /// Creates the temporary topic and group on every master. After an error, some masters may have them.
     pub(super) async fn create(&mut self, queues: i32) -> Result<(), CommandError> {
         if let Some(topic) = self.temporary_topic() {
-            let request = Request::UpdateTopic { config: plain_config(topic, queues, 6) };
+            let config = plain_config(topic, queues, 6);
             // A killed benchmark must not leave messages that stay owed.
             let attributes = vec![("reserve.time".into(), "1".into())];
-            let with_retention =
-                Request::UpdateTopic { config: TopicConfig { attributes, ..plain_config(topic, queues, 6) } };
-            let results = join_all(self.masters.values().map(|address| self.send(address, &request))).await;
-            self.is_untouched = results.iter().all(is_denied);
-            results.into_iter().collect::<Result<(), _>>().map_err(|error| {
-                CommandError::Failed(escape::line(&format!(
-                    "cannot create a temporary topic (to use an existing one, pass --topic): {error}"
-                )))
-            })?;
+            let with_retention = Request::UpdateTopic { config: TopicConfig { attributes, ..config.clone() } };
+            let failures = self.change_all(&Request::UpdateTopic { config }).await;
+            self.is_untouched = self.are_all_denied(&failures);
+            if let Some(Failure { error, .. }) = failures.first() {
+                let reason = format!("cannot create a temporary topic (to use an existing one, pass --topic): {error}");
+                return Err(CommandError::Failed(escape::line(&reason)));
+            }
             // Apache's older brokers refuse the attribute.
-            join_all(self.masters.values().map(|address| self.send(address, &with_retention))).await;
+            self.change_all(&with_retention).await;
         }
         if let Some(group) = self.temporary_group() {
             // Only a broker with `autoCreateSubscriptionGroup=false` needs this request. If it fails there, the
             // consumers report the missing group.
             let config = GroupConfig::new(group).encode();
-            let request = Request::Group(Group::Update { config: Body(&config) });
-            let results = join_all(self.masters.values().map(|address| self.send(address, &request))).await;
+            let failures = self.change_all(&Request::Group(Group::Update { config: Body(&config) })).await;
             // A user who may not create the group probably cannot delete it either.
-            if results.iter().all(is_denied) && self.temporary_topic().is_none() {
+            if self.are_all_denied(&failures) && self.temporary_topic().is_none() {
                 return Err(CommandError::Failed(
                     "cannot create a temporary consumer group: the user has no permission; pass --group, or --consumers 0".into(),
                 ));
@@ -164,96 +140,46 @@ impl BenchResources {
     /// Deletes the temporary topic and group. The consumers must be closed first, or their requests create the group
     /// again.
     pub(super) async fn delete(mut self) -> Result<(), CommandError> {
-        let group = self.temporary_group().map(ToOwned::to_owned);
-        let retry_topic = group.iter().map(|group| format!("%RETRY%{group}"));
-        let topics: Vec<String> =
-            self.temporary_topic().map(ToOwned::to_owned).into_iter().chain(retry_topic).collect();
-        if self.is_untouched {
-            self.client.close().await;
-            return Ok(());
-        }
         // A Raft group may have a new leader by now.
-        for (name, address) in self.find_masters().await.unwrap_or_default() {
-            self.masters.insert(name, address);
-        }
-        if group.is_some() && self.is_ready {
-            self.wait_for_held_pulls().await;
-        }
-        let failures = join_all(self.masters.iter().map(async |(name, address)| {
-            let topics = topics.iter().map(|topic| Request::Admin(Admin::DeleteTopic { topic }));
-            let group = group.iter().map(|group| Request::Group(Group::Delete { group, clean_offset: true }));
-            let error = self.send_each(address, group.chain(topics)).await?;
-            Some(format!("broker {name}: {error}"))
-        }));
-        let failures: Vec<String> = failures.await.into_iter().flatten().collect();
-        if failures.is_empty() {
-            self.delete_routes(&topics).await;
+        for found in if self.is_untouched { Vec::new() } else { self.find_masters().await.unwrap_or_default() } {
+            self.masters.retain(|known| known.name != found.name);
+            self.masters.push(found);
         }
         self.client.close().await;
-        if failures.is_empty() {
-            return Ok(());
-        }
-        let Self { run_name: name, namesrvs, .. } = &self;
-        let kinds = self.temporary_topic().map(|_| "topic").into_iter().chain(group.map(|_| "group"));
-        let commands: Vec<String> =
-            kinds.map(|kind| format!("`skylark {kind} delete {name} -n '{namesrvs}'`")).collect();
-        Err(CommandError::Failed(escape::line(&format!(
-            "cannot clean up on {}; finish the cleanup with {}",
-            failures.join(", and on "),
-            commands.join(" and ")
-        ))))
-    }
-
-    /// Apache's broker processes a held pull again when it expires, even if the connection is closed, and creates the
-    /// pull's consumer group if it is missing (`PullMessageProcessor`, 5.3.3).
-    async fn wait_for_held_pulls(&self) {
-        let admin = self.client.admin();
-        let infos = join_all(self.masters.values().map(|address| admin.broker_info(address))).await;
-        let is_skylark = |(key, value): &(String, String)| key == "brokerVersionDesc" && value.starts_with("Skylark");
-        let may_hold_pulls = infos.iter().any(|info| match info {
-            Ok(entries) => !entries.iter().any(is_skylark),
-            // A broker that refuses the request or responds too late may be Apache's.
-            Err(error) => error.kind != ErrorKind::Connect,
-        });
-        if may_hold_pulls {
-            eprint_line!("waiting for the brokers to release the consumers' pulls before cleaning up");
-            tokio::time::sleep(PULL_SUSPEND + APACHE_PULL_SCAN).await;
-        }
-    }
-
-    /// Removes the topics from the NameServers. A failure is only a warning, because the brokers' data is gone.
-    async fn delete_routes(&self, topics: &[String]) {
-        join_all(self.namesrvs.split(';').map(async |address| {
-            let requests = topics.iter().map(|topic| Request::Namesrv(Namesrv::DeleteTopic { topic, cluster: None }));
-            if let Some(error) = self.send_each(address, requests).await {
-                tracing::warn!("NameServer {address} may still list {}: {error}", topics.join(" and "));
-            }
-        }))
-        .await;
-    }
-
-    /// Sends requests in order and returns the last error. Stops early if the server does not respond.
-    async fn send_each(
-        &self,
-        address: &str,
-        requests: impl Iterator<Item = Request<'_>>,
-    ) -> Option<skylark_admin::CommandError> {
-        let mut refusal = None;
-        for request in requests {
-            match self.send(address, &request).await {
-                Ok(()) => {}
-                Err(error @ skylark_admin::CommandError::Refused(..)) => refusal = Some(error),
-                Err(error) => return Some(error),
+        let cluster = self.cluster();
+        let topic = self.temporary_topic().filter(|_| !self.is_untouched);
+        let group = self.temporary_group().filter(|_| !self.is_untouched);
+        // Apache's broker processes a held pull again when it expires, even if the connection is closed, and creates the
+        // pull's consumer group if it is missing (`PullMessageProcessor`, 5.3.3).
+        for broker in self.masters.iter().filter(|_| group.is_some() && self.is_ready) {
+            if cluster.is_apache_broker(broker).await != Some(false) {
+                eprint_line!("waiting for the brokers to release the consumers' pulls before cleaning up");
+                tokio::time::sleep(PULL_SUSPEND + APACHE_PULL_SCAN).await;
+                break;
             }
         }
-        refusal
+        cluster.delete_topics(topic.as_slice()).await;
+        if let Some(group) = group {
+            cluster.delete_group(group, true).await;
+        }
+        cluster.require_complete("cannot clean up on ").map_err(|error| {
+            let kinds = topic.map(|_| "topic").into_iter().chain(group.map(|_| "group"));
+            let command =
+                |kind| format!("`skylark {kind} delete {} -n '{}'`", self.run_name, self.cmd.namesrvs.join(";"));
+            let commands = kinds.map(command).collect::<Vec<_>>().join(" and ");
+            CommandError::Failed(escape::line(&format!("{error}; finish the cleanup with {commands}")))
+        })
     }
 
-    async fn send(&self, address: &str, request: &Request<'_>) -> Result<(), skylark_admin::CommandError> {
-        skylark_admin::send_request(&Tcp, address, request, self.credentials.as_ref()).await?.into_result().map(drop)
+    async fn change_all(&self, request: &Request<'_>) -> Vec<Failure> {
+        let cluster = self.cluster();
+        cluster.change_all(request).await;
+        cluster.failures()
     }
-}
 
-fn is_denied(result: &Result<(), skylark_admin::CommandError>) -> bool {
-    matches!(result, Err(skylark_admin::CommandError::Refused(Code::NO_PERMISSION, ..)))
+    fn are_all_denied(&self, failures: &[Failure]) -> bool {
+        let is_denied =
+            |it: &&Failure| matches!(it.error, skylark_admin::CommandError::Refused(Code::NO_PERMISSION, ..));
+        failures.iter().filter(is_denied).count() == self.masters.len()
+    }
 }

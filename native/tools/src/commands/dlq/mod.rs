@@ -7,15 +7,16 @@ use std::cell::Cell as Counter;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
-use skylark_admin::operator::{ConsumerMode, DeadLetter, DeadLetterQueue, ResendProgress, Selection, Unrecorded};
-use skylark_core::ordered::OrdMap;
+use skylark_admin::operator::{
+    ConsumerMode, DeadLetter, DeadLetterCount, DeadLetterQueue, ResendProgress, Selection, Unrecorded,
+};
 use skylark_core::record::failure::{DLQ_CAUSE, DLQ_CONSUMER, DLQ_ERROR};
 use skylark_core::record::properties::{self, KEYS, TAGS};
 use skylark_core::wire::names::BRIDGE_GROUP_PREFIX;
 
 use self::select::{Filter, Targets};
 use super::group::GroupName;
-use super::scope::{BrokerFilter, Cluster, Scope, check_complete, print_notes, print_sentence, with_progress};
+use super::scope::{BrokerScope, Cluster, check_complete, print_notes, print_sentence, with_progress};
 use crate::shutdown::ShutdownSignal;
 use crate::terminal::confirm::Confirmation;
 use crate::terminal::table::{Cell, Table};
@@ -72,9 +73,7 @@ struct ListDeadLetters {
     #[arg(long)]
     include_resent: bool,
     #[command(flatten)]
-    brokers: BrokerFilter,
-    #[command(flatten)]
-    scope: Scope,
+    scope: BrokerScope,
 }
 
 #[derive(Debug, Args)]
@@ -87,9 +86,7 @@ struct Export {
     #[arg(long)]
     include_resent: bool,
     #[command(flatten)]
-    brokers: BrokerFilter,
-    #[command(flatten)]
-    scope: Scope,
+    scope: BrokerScope,
 }
 
 #[derive(Debug, Args)]
@@ -101,9 +98,7 @@ struct Dismiss {
     #[command(flatten)]
     confirmation: Confirmation,
     #[command(flatten)]
-    brokers: BrokerFilter,
-    #[command(flatten)]
-    scope: Scope,
+    scope: BrokerScope,
 }
 
 #[derive(Debug, Args)]
@@ -121,9 +116,7 @@ struct Resend {
     #[command(flatten)]
     confirmation: Confirmation,
     #[command(flatten)]
-    brokers: BrokerFilter,
-    #[command(flatten)]
-    scope: Scope,
+    scope: BrokerScope,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -152,17 +145,13 @@ async fn group_queues(cluster: &Cluster, group: &str) -> Result<Vec<DeadLetterQu
     Ok(queues)
 }
 
-fn count<'a>(queues: impl IntoIterator<Item = &'a DeadLetterQueue>, include_resent: bool) -> u64 {
-    queues.into_iter().map(|queue| queue.select(include_resent).count()).sum()
-}
-
-fn count_dismissed<'a>(queues: impl IntoIterator<Item = &'a DeadLetterQueue>) -> u64 {
-    queues.into_iter().flat_map(|queue| &queue.dismissed).map(|range| (range.end - range.start) as u64).sum()
+fn count_json(group: &str, count: DeadLetterCount) -> Value {
+    json!({ "group": group, "pending": count.pending, "resent": count.resent(), "dismissed": count.dismissed })
 }
 
 impl ListDeadLetters {
     async fn run(self) -> Result<(), CommandError> {
-        let cluster = self.scope.discover_all(&self.brokers.names, None).await?;
+        let cluster = self.scope.discover_all(&self.scope.brokers, None).await?;
         match self.group_argument.as_ref().or(self.group.as_ref()) {
             Some(group) => self.list_messages(&cluster, group).await,
             None if self.filter.is_set() => Err(CommandError::Usage("a filter needs a group; name one".into())),
@@ -171,26 +160,18 @@ impl ListDeadLetters {
     }
 
     async fn summarize(&self, cluster: &Cluster) -> Result<(), CommandError> {
-        let queues = cluster.dead_letter_queues(None).await;
-        let mut by_group: OrdMap<&str, Vec<&DeadLetterQueue>> = OrdMap::new();
-        for queue in &queues {
-            by_group.entry(&queue.group).or_default().push(queue);
-        }
         let mut groups = Vec::new();
         let mut table = Table::new(&["GROUP", "PENDING", "RESENT", "NEWEST"]);
-        for (group, queues) in by_group {
-            let pending = count(queues.iter().copied(), false);
-            let dismissed = count_dismissed(queues.iter().copied());
-            let resent = count(queues.iter().copied(), true) - pending - dismissed;
-            let newest = queues.iter().map(|queue| queue.last_stored_at).max().filter(|at| *at > 0);
-            groups.push(json!({
-                "group": group,
-                "pending": pending,
-                "resent": resent,
-                "dismissed": dismissed,
-                "newest": newest,
-            }));
-            table.row([group.into(), Cell::backlog(pending), resent.into(), Cell::age(newest.unwrap_or(0))]);
+        for (group, count) in DeadLetterCount::by_group(&cluster.dead_letter_queues(None).await) {
+            let mut json = count_json(&group, count);
+            json["newest"] = Some(count.last_stored_at).filter(|at| *at > 0).into();
+            groups.push(json);
+            table.row([
+                group.into(),
+                Cell::backlog(count.pending),
+                count.resent().into(),
+                Cell::age(count.last_stored_at),
+            ]);
         }
         self.scope.report(cluster, json!({ "groups": groups, "brokers": cluster.broker_names() }), || table.print())
     }
@@ -216,12 +197,9 @@ impl ListDeadLetters {
         with_progress(reading, || format!("read {}", pluralize(read.get(), "dead letter"))).await;
         messages.sort_by_key(|message| message["storedAt"].as_i64());
         messages.truncate(limit);
-        let pending = count(&queues, false);
-        let resent = count(&queues, true) - pending - count_dismissed(&queues);
-        let brokers = cluster.broker_names();
-        let mut json =
-            json!({ "group": group, "pending": pending, "resent": resent, "messages": messages, "brokers": brokers });
-        json["dismissed"] = count_dismissed(&queues).into();
+        let mut json = count_json(group, DeadLetterCount::of(&queues));
+        json["messages"] = json!(messages);
+        json["brokers"] = cluster.broker_names().into();
         json["selected"] = total.into();
         self.scope.report(cluster, json, || {
             self.print_messages(&messages);
@@ -287,7 +265,7 @@ fn message_json(message: &DeadLetter<'_>, max_body: usize) -> Value {
 
 impl Export {
     async fn run(self) -> Result<(), CommandError> {
-        let cluster = self.scope.discover_all(&self.brokers.names, None).await?;
+        let cluster = self.scope.discover_all(&self.scope.brokers, None).await?;
         let queues = group_queues(&cluster, self.group.get()).await?;
         let written = Counter::new(0_u64);
         let write = |message: DeadLetter<'_>| {
@@ -312,7 +290,7 @@ impl Dismiss {
     async fn run(self) -> Result<(), CommandError> {
         let group = self.group.get();
         let dry_run = self.confirmation.dry_run;
-        let cluster = self.scope.discover(&self.brokers.names, None).await?;
+        let cluster = self.scope.discover(&self.scope.brokers, None).await?;
         let queues = group_queues(&cluster, group).await?;
         let selections = self.targets.select(&self.scope, &cluster, (group, "dismissed"), &queues, false).await?;
         let selected = selections.iter().map(Selection::count).sum();
@@ -331,7 +309,7 @@ impl Dismiss {
 impl Resend {
     async fn run(self) -> Result<(), CommandError> {
         let group = self.group.get();
-        let cluster = self.scope.discover(&self.brokers.names, None).await?;
+        let cluster = self.scope.discover(&self.scope.brokers, None).await?;
         let queues = group_queues(&cluster, group).await?;
         let selections =
             self.targets.select(&self.scope, &cluster, (group, "resent"), &queues, self.include_resent).await?;

@@ -4,11 +4,10 @@ use std::cell::Cell;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
-use skylark_admin::operator::{DeadLetterFilter, DeadLetterQueue, Selection};
+use skylark_admin::operator::{DeadLetterCount, DeadLetterFilter, DeadLetterQueue, Selection};
 use skylark_core::ordered::OrdSet;
 use skylark_core::time::Unix;
 
-use super::count;
 use crate::commands::query::parse_bound;
 use crate::commands::scope::{Cluster, Scope, with_progress};
 use crate::terminal::{CommandError, escape};
@@ -60,7 +59,7 @@ impl Filter {
         let [since, until] = [self.from, self.to].map(|time| time.map(|at| at.0));
         let filter = DeadLetterFilter { key: self.key.clone(), reason: self.reason.clone(), since, until };
         let read = Cell::new(0);
-        let total = count(queues, include_resent);
+        let total = queues.iter().map(|queue| queue.select(include_resent).count()).sum::<u64>();
         let mut selections = Vec::new();
         let search = async {
             for queue in queues {
@@ -96,7 +95,7 @@ impl Targets {
         }
         let ids: OrdSet<String> = self.id.iter().map(|id| id.trim().into()).collect();
         let read = Cell::new(0);
-        let total = count(queues, true);
+        let total = DeadLetterCount::of(queues).total;
         let search = cluster.find_dead_letters(queues, &ids, include_resent, || read.set(read.get() + 1));
         let (selections, found) = with_progress(search, || format!("searched {} of {total}", read.get())).await;
         scope.check_plan(cluster, true)?;

@@ -15,7 +15,7 @@ use skylark_core::wire::body::GroupConfig;
 use skylark_core::wire::body::lite::LiteLag;
 use skylark_core::wire::light::LiteTopic;
 
-use super::scope::{BrokerFilter, Cluster, Scope, parse_attribute, print_notes, print_sentence};
+use super::scope::{BrokerScope, Cluster, Scope, parse_attribute, print_notes, print_sentence};
 use crate::args::delivery::{DeliverySettings, format_retry_policy};
 use crate::args::time;
 use crate::terminal::confirm::Confirmation;
@@ -91,9 +91,7 @@ struct ListGroups {
     #[arg(long, short)]
     topic: Option<String>,
     #[command(flatten)]
-    brokers: BrokerFilter,
-    #[command(flatten)]
-    scope: Scope,
+    scope: BrokerScope,
 }
 
 #[derive(Debug, Args)]
@@ -107,9 +105,7 @@ struct CreateGroup {
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_attribute)]
     attribute: Vec<(String, String)>,
     #[command(flatten)]
-    brokers: BrokerFilter,
-    #[command(flatten)]
-    scope: Scope,
+    scope: BrokerScope,
 }
 
 #[derive(Debug, Args)]
@@ -135,9 +131,7 @@ struct UpdateGroup {
     #[arg(long, value_name = "NAME=VALUE", group = "settings", value_parser = parse_attribute)]
     attribute: Vec<(String, String)>,
     #[command(flatten)]
-    brokers: BrokerFilter,
-    #[command(flatten)]
-    scope: Scope,
+    scope: BrokerScope,
 }
 
 #[derive(Debug, Args)]
@@ -145,9 +139,7 @@ struct DescribeGroup {
     #[command(flatten)]
     group: GroupName,
     #[command(flatten)]
-    brokers: BrokerFilter,
-    #[command(flatten)]
-    scope: Scope,
+    scope: BrokerScope,
 }
 
 #[derive(Debug, Args)]
@@ -163,9 +155,7 @@ struct Reset {
     #[command(flatten)]
     confirmation: Confirmation,
     #[command(flatten)]
-    brokers: BrokerFilter,
-    #[command(flatten)]
-    scope: Scope,
+    scope: BrokerScope,
 }
 
 #[derive(Debug, Args)]
@@ -239,7 +229,7 @@ fn join<'a>(names: impl IntoIterator<Item = &'a str>) -> Option<String> {
 
 impl ListGroups {
     async fn run(self) -> Result<(), CommandError> {
-        let cluster = self.scope.discover_all(&self.brokers.names, None).await?;
+        let cluster = self.scope.discover_all(&self.scope.brokers, None).await?;
         let mut groups = cluster.groups().await;
         groups.retain(|group| self.topic.as_deref().is_none_or(|topic| group.topics().contains(topic)));
         let diagnoses = cluster.diagnose_groups(&groups).await;
@@ -273,7 +263,7 @@ impl ListGroups {
 impl CreateGroup {
     async fn run(self) -> Result<(), CommandError> {
         let name = self.group.get();
-        let cluster = self.scope.discover(&self.brokers.names, None).await?;
+        let cluster = self.scope.discover(&self.scope.brokers, None).await?;
         let change = GroupChange { attributes: self.attribute.clone(), ..self.delivery.change() };
         let mut plan = cluster.plan_group_change(name, &change, true).await;
         self.scope.check_plan(&cluster, true)?;
@@ -310,7 +300,7 @@ impl CreateGroup {
 impl UpdateGroup {
     async fn run(self) -> Result<(), CommandError> {
         let name = self.group.get();
-        let cluster = self.scope.discover(&self.brokers.names, None).await?;
+        let cluster = self.scope.discover(&self.scope.brokers, None).await?;
         let plan = cluster.plan_group_change(name, &self.change(), false).await;
         self.scope.check_plan(&cluster, true)?;
         if plan.is_empty() {
@@ -346,7 +336,7 @@ fn settings_json(config: &GroupConfig) -> Value {
 
 impl DescribeGroup {
     async fn run(self) -> Result<(), CommandError> {
-        let cluster = self.scope.discover_all(&self.brokers.names, None).await?;
+        let cluster = self.scope.discover_all(&self.scope.brokers, None).await?;
         let group = cluster.existing_group(self.group.get()).await?;
         let diagnosis = cluster.diagnose_groups(std::slice::from_ref(&group)).await.remove(0);
         let dead_letters = cluster.dead_letter_queues(Some(&group.name)).await;
@@ -395,7 +385,7 @@ impl DescribeGroup {
     }
 
     async fn lite_lag(&self, group: &str, parent: &str) -> Result<Vec<LiteLag>, CommandError> {
-        let cluster = self.scope.discover(&self.brokers.names, Some(parent)).await?;
+        let cluster = self.scope.discover(&self.scope.brokers, Some(parent)).await?;
         Ok(cluster.lite_group(group, None).await?.most_lagging)
     }
 }
@@ -508,7 +498,7 @@ fn print_group(cluster: &Cluster, group: &GroupState, diagnosis: &GroupDiagnosis
 impl Reset {
     async fn run(self) -> Result<(), CommandError> {
         let name = self.group.get();
-        let cluster = self.scope.discover(&self.brokers.names, None).await?;
+        let cluster = self.scope.discover(&self.scope.brokers, None).await?;
         let group = cluster.existing_group(name).await?;
         let timestamp = match self.to {
             StartFrom::First => 0,
@@ -520,7 +510,7 @@ impl Reset {
         self.scope.check_plan(&cluster, true)?;
         let plan = plan.map_err(CommandError::of_operation)?;
         let effect = |queues: &[QueueReset]| {
-            let (replayed, skipped) = count_moves(queues);
+            let (replayed, skipped) = QueueReset::count_moves(queues);
             let queues = describe_queues(&group, queues);
             format!("{queues} of group {name}: {} to replay, {skipped} to skip", pluralize(replayed, "message"))
         };
@@ -530,7 +520,7 @@ impl Reset {
         }
         self.confirmation.ask(&format!("This resets {}.", effect(&plan.queues)), name)?;
         let queues = if dry_run { plan.queues } else { cluster.reset(&group, plan, false).await };
-        let (replayed, skipped) = count_moves(&queues);
+        let (replayed, skipped) = QueueReset::count_moves(&queues);
         let queue = |at: &QueueReset| json!({ "topic": at.topic, "broker": at.broker, "queue": at.queue, "from": at.from, "to": at.to });
         let moves: Value = queues.iter().map(queue).collect();
         let json =
@@ -542,12 +532,6 @@ impl Reset {
             print_sentence(&format!("{} {}.", if dry_run { "Would reset" } else { "Reset" }, effect(&queues)));
         })
     }
-}
-
-/// Returns the number of messages that a reset replays, and the number that it skips.
-fn count_moves(queues: &[QueueReset]) -> (i64, i64) {
-    let sum = |sign: i64| queues.iter().map(|queue| ((queue.to - queue.from) * sign).max(0)).sum();
-    (sum(-1), sum(1))
 }
 
 /// Returns whether a reset covers all lite topics of a lite group. Its `from` and `to` are then counters, not offsets.
@@ -570,7 +554,7 @@ fn describe_queues(group: &GroupState, queues: &[QueueReset]) -> String {
 fn print_resets(group: &GroupState, queues: &[QueueReset]) {
     let mut table = Table::new(&["TOPIC", "BROKER", "QUEUE", "OFFSET", "NEW-OFFSET", "REPLAY", "SKIP"]);
     for at in queues {
-        let (replayed, skipped) = count_moves(std::slice::from_ref(at));
+        let (replayed, skipped) = QueueReset::count_moves(std::slice::from_ref(at));
         let topic = (&at.topic).into();
         let broker = (&at.broker).into();
         let position = [at.queue.into(), at.from, at.to];
@@ -611,7 +595,7 @@ impl DeleteGroup {
         json["retries"] = retries.into();
         json["brokers"] = cluster.broker_names().into();
         if !dry_run {
-            cluster.delete_group(name).await;
+            cluster.delete_group(name, true).await;
         }
         self.scope.report(&cluster, json, || {
             if cluster.failures().is_empty() {

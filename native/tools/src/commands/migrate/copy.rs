@@ -33,10 +33,7 @@ pub(super) type Lanes = OrdMap<String, Vec<LaneSummary>>;
 pub(super) async fn run(migration: &Migration, plan: &Plan, moved: &Moved, report: &mut Report<'_>) -> Result<Lanes> {
     let mut rest = &plan.topics[..];
     let mut lanes = Lanes::new();
-    let destination = &migration.destination;
-    let mut disk_limit = Box::pin(disk_watch::wait_for_limit(&destination.masters, async |master, request| {
-        destination.cluster.request(&master.broker, request).await
-    }));
+    let mut disk_limit = Box::pin(disk_watch::wait_for_limit(&migration.destination.cluster));
     let keeps_times = can_keep_times(migration, report).await?;
     while !rest.is_empty() {
         let mut queues = 0;

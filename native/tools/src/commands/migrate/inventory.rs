@@ -12,7 +12,7 @@ use skylark_client::Connector;
 use skylark_core::ordered::OrdMap;
 use skylark_core::record::{Record, queue_offset};
 use skylark_core::wire::body::pop::ModeTable;
-use skylark_core::wire::body::{GroupConfig, GroupTable, KeyValues, OffsetTable, TopicConfigTable};
+use skylark_core::wire::body::{GroupConfig, GroupTable, OffsetTable, TopicConfigTable};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::json::Reader;
 use skylark_core::wire::light::is_light;
@@ -21,7 +21,7 @@ use skylark_core::wire::request::{Admin, Group, Pop, QueueRef, Request};
 use skylark_core::wire::types::TopicConfig;
 
 use super::{Result, concurrently};
-use crate::commands::admin::transport::KeepAlive;
+use crate::commands::admin::transport::Tcp;
 use crate::commands::scope::{Cluster, check_plan};
 use crate::terminal::{CommandError, pluralize};
 
@@ -86,7 +86,7 @@ impl Inventory {
     /// Fails if a broker is known to be down.
     pub(super) async fn read(connection: Connection) -> Result<Self> {
         let Endpoint { namesrvs, credentials, .. } = connection.endpoint.clone();
-        let invocation = Invocation::new(KeepAlive::with_tls(connection.tls.clone()), namesrvs, credentials);
+        let invocation = Invocation::new(Tcp::new(connection.tls.clone()), namesrvs, credentials);
         let cluster = Cluster::discover(invocation, &[], None).await?;
         check_plan(&cluster, false)?;
         if let Some(name) = cluster.departed_brokers().await.first() {
@@ -348,12 +348,10 @@ impl Stamp {
 
 impl Master {
     async fn read(cluster: &Cluster, broker: &Broker) -> Result<Self> {
-        let settings = cluster.request(broker, &Request::Admin(Admin::Config)).await?.text();
-        let settings = settings.lines().filter_map(|line| line.split_once('='));
-        let mut properties: OrdMap<String, String> = settings.map(|(key, value)| (key.into(), value.into())).collect();
+        let mut properties = cluster.cmd.broker_settings(&broker.address).await?;
         // Only Skylark has `haSlaves`. A busy Apache broker can take many seconds to compute its runtime info.
         if properties.contains_key("haSlaves") {
-            properties.extend(KeyValues::decode(&cluster.request(broker, &Request::BrokerInfo).await?.body)?.entries);
+            properties.extend(cluster.cmd.runtime_info(&broker.address).await?);
         }
         let topics = TopicConfigTable::decode(&cluster.request(broker, &Request::TopicConfigs).await?.body)?.topics;
         let groups = GroupTable::decode(&cluster.request(broker, &Request::Group(Group::Configs)).await?.body)?;

@@ -295,7 +295,7 @@ impl Migration {
         let cluster = &self.destination.cluster;
         let group = group_name(&self.name);
         if cluster.dead_letter_queues(Some(&group)).await.is_empty() {
-            cluster.delete_group(&group).await;
+            cluster.delete_group(&group, true).await;
         }
         super::scope::check_complete(cluster)
     }

@@ -19,7 +19,7 @@ use skylark_admin::diagnosis::{Health, diagnose};
 use skylark_core::time::Unix;
 use skylark_core::wire::request::{Admin, Request};
 
-use self::probe::{Patience, prober};
+use self::probe::Patience;
 use crate::args::cluster::ClusterArgs;
 use crate::args::time;
 use crate::terminal::{CommandError, escape, print_line};
@@ -63,7 +63,7 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
 
 impl Status {
     pub(crate) async fn run(self) -> Result<(), CommandError> {
-        let prober = prober(&self.cluster, self.timeout)?;
+        let prober = self.cluster.invocation(Some(self.timeout))?;
         let expected: Vec<_> = self.expect.into_iter().map(|name| Expected { name, address: String::new() }).collect();
         let mut patience = Patience::new(self.wait.unwrap_or_default());
         let (survey, diagnosis) = loop {
@@ -74,7 +74,7 @@ impl Status {
                 _ => break (survey, diagnosis),
             }
         };
-        let summary = summary::collect(&prober, &survey).await;
+        let summary = summary::Summary::new(&survey);
         if self.json {
             print_line(&escape::json(&output::to_json(&survey, &diagnosis, &summary)));
         } else {
@@ -96,13 +96,8 @@ async fn acknowledge_losses(prober: &Invocation, survey: &Survey) -> Result<(), 
     for (broker, details) in survey.sets.iter().flat_map(ReplicaSet::responding) {
         let Some(until) = details.losses.iter().map(|loss| Unix(loss.at)).max() else { continue };
         let address = &broker.address;
-        let result = prober.probe(address, Request::Admin(Admin::AcknowledgeLosses { until })).await;
-        result.map_err(|failure| {
-            CommandError::Failed(escape::line(&format!(
-                "cannot acknowledge the losses at {address}: {}",
-                failure.reason()
-            )))
-        })?;
+        let result = prober.request(address, &Request::Admin(Admin::AcknowledgeLosses { until })).await;
+        result.map_err(|error| error.reworded(format!("cannot acknowledge the losses: {error}")))?;
         eprint_line!("Acknowledged the losses at {}", escape::line(address));
     }
     Ok(())

@@ -1,15 +1,16 @@
 //! Formats the status as tables or as JSON.
 
 use serde_json::{Value, json};
+use skylark_admin::CommandError;
 use skylark_admin::diagnosis::bridges::collect as collect_bridges;
 use skylark_admin::diagnosis::replication::{RaftGroup, RaftPeer, lag_bytes, member_id};
 use skylark_admin::diagnosis::servers::{accepts_writes, is_disk_full, is_disk_nearly_full};
 use skylark_admin::diagnosis::survey::{Details, ReplicaSet, Survey, SurveyedBroker, do_namesrvs_agree};
-use skylark_admin::diagnosis::{Diagnosis, Health, ProbeFailure, Problem};
+use skylark_admin::diagnosis::{Diagnosis, Health, Problem};
 use skylark_admin::operator::Difference;
 
 use super::bridges;
-use super::summary::{GroupTotals, Summary};
+use super::summary::{Ranking, Summary};
 use crate::commands::edge::{health_counts, health_summary};
 use crate::terminal::table::{Cell, Table, Tone};
 use crate::terminal::{escape, pluralize, print_line};
@@ -17,7 +18,7 @@ use crate::terminal::{escape, pluralize, print_line};
 /// The number of notes of one kind that are printed. The JSON output lists all.
 const MAX_NOTES: usize = 3;
 
-pub(super) fn print(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary) {
+pub(super) fn print(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary<'_>) {
     let mut namesrvs = Table::new(&["NAMESERVER", "STATE", "BROKERS"]);
     for namesrv in &survey.namesrvs {
         let brokers = namesrv.brokers.as_ref().ok().map(skylark_core::ordered::OrdSet::len);
@@ -36,12 +37,6 @@ pub(super) fn print(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary) {
     }
     if survey.sets.iter().any(|set| summary.omitted.iter().all(|(name, _)| *name != set.name)) {
         print_section(&summary_table(survey, summary));
-    }
-    // A broker that could not be checked at all is already in the list of problems.
-    let is_checked = |name: &str| survey.sets.iter().any(|set| set.name == name && set.responding().next().is_some());
-    for (name, reason) in summary.omitted.iter().filter(|(name, _)| is_checked(name)) {
-        print_line(&escape::line(&format!("Cannot read the topics and groups of broker {name}: {reason}")));
-        print_line("");
     }
     print_notes(&diagnosis.notes);
     let health = tone(diagnosis.health).paint(diagnosis.health.name());
@@ -91,16 +86,17 @@ fn tone(health: Health) -> Tone {
     }
 }
 
-fn state<T>(response: &Result<T, ProbeFailure>) -> &'static str {
-    response.as_ref().err().map_or("up", ProbeFailure::state)
+fn state<T>(response: &Result<T, CommandError>) -> (&'static str, Tone) {
+    match response {
+        Ok(_) => ("up", Tone::Good),
+        Err(error) if error.is_outage() => ("unreachable", Tone::Bad),
+        Err(error) => (if error.is_denial() { "denied" } else { "error" }, Tone::Warning),
+    }
 }
 
-fn state_cell<T>(response: &Result<T, ProbeFailure>) -> Cell {
-    Cell::from(state(response)).tone(match response {
-        Ok(_) => Tone::Good,
-        Err(ProbeFailure::Unreachable(_)) => Tone::Bad,
-        Err(_) => Tone::Warning,
-    })
+fn state_cell<T>(response: &Result<T, CommandError>) -> Cell {
+    let (name, tone) = state(response);
+    Cell::from(name).tone(tone)
 }
 
 fn brokers(survey: &Survey) -> impl Iterator<Item = (&ReplicaSet, &SurveyedBroker)> {
@@ -156,21 +152,18 @@ fn raft_table(groups: &[RaftGroup]) -> Table {
     table
 }
 
-fn summary_table(survey: &Survey, summary: &Summary) -> Table {
+fn summary_table(survey: &Survey, summary: &Summary<'_>) -> Table {
     let mut table = Table::default();
     let label = |text| Cell::from(text).tone(Tone::Heading);
-    let omitted: Vec<&str> = summary.omitted.iter().map(|(name, _)| &**name).collect();
+    let omitted: Vec<&str> = summary.omitted.iter().map(|(name, _)| *name).collect();
     let scope = if omitted.is_empty() { String::new() } else { format!("(all totals omit {})", omitted.join(", ")) };
-    table.row([label("Topics"), summary.topics.len().into(), scope.into()]);
-    table.row([label("Consumer groups"), summary.groups.len().into()]);
-    let mut ranked_row = |name, figure: fn(&GroupTotals) -> u64| {
-        let (total, top) = summary.rank(figure);
+    table.row([label("Topics"), summary.topics.into(), scope.into()]);
+    table.row([label("Consumer groups"), summary.groups.into()]);
+    for (name, (total, top)) in [("Consumer lag", &summary.lag), ("Stored dead letters", &summary.dead_letters)] {
         let top: Vec<_> = top.iter().take(3).map(|(group, value)| format!("{group} {value}")).collect();
         let top = if top.is_empty() { String::new() } else { format!("(highest: {})", top.join(", ")) };
-        table.row([label(name), total.into(), top.into()]);
-    };
-    ranked_row("Consumer lag", |group| group.lag);
-    ranked_row("Stored dead letters", |group| group.dead_letters);
+        table.row([label(name), (*total).into(), top.into()]);
+    }
     let edges = survey.edges();
     if !edges.is_empty() {
         let is_unhealthy = edges.iter().any(|state| state.edge.health.is_unhealthy());
@@ -181,10 +174,10 @@ fn summary_table(survey: &Survey, summary: &Summary) -> Table {
     table
 }
 
-pub(super) fn to_json(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary) -> Value {
+pub(super) fn to_json(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary<'_>) -> Value {
     let namesrvs = survey.namesrvs.iter().map(|namesrv| {
         let brokers = namesrv.brokers.as_ref().ok().map(skylark_core::ordered::OrdSet::len);
-        json!({ "address": namesrv.address, "state": state(&namesrv.brokers), "brokers": brokers })
+        json!({ "address": namesrv.address, "state": state(&namesrv.brokers).0, "brokers": brokers })
     });
     let brokers = brokers(survey).map(|(set, broker)| {
         let details = broker.details.as_ref().ok();
@@ -193,7 +186,7 @@ pub(super) fn to_json(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary)
             "name": set.name,
             "id": broker.id,
             "address": broker.address,
-            "state": state(&broker.details),
+            "state": state(&broker.details).0,
             "role": set.role(broker),
             "member": details.and_then(member_id),
             "version": details.and_then(Details::version),
@@ -215,9 +208,8 @@ pub(super) fn to_json(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary)
         })
     });
     let differences = survey.comparisons.values().flat_map(|comparison| &comparison.differences);
-    let ranked = |figure: fn(&GroupTotals) -> u64| {
-        let (total, top) = summary.rank(figure);
-        let top = top.into_iter().map(|(group, messages)| json!({ "group": group, "messages": messages }));
+    let ranked = |(total, top): &Ranking<'_>| {
+        let top = top.iter().map(|(group, messages)| json!({ "group": group, "messages": messages }));
         json!({ "total": total, "highest": top.collect::<Value>() })
     };
     let omitted = summary.omitted.iter().map(|(broker, reason)| json!({ "broker": broker, "reason": reason }));
@@ -230,10 +222,10 @@ pub(super) fn to_json(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary)
         "bridges": collect_bridges(survey).into_iter().map(bridges::to_json).collect::<Value>(),
         "edges": health_counts(&survey.edges()).into_iter().collect::<Value>(),
         "summary": {
-            "topics": summary.topics.len(),
-            "groups": summary.groups.len(),
-            "lag": ranked(|group| group.lag),
-            "deadLetters": ranked(|group| group.dead_letters),
+            "topics": summary.topics,
+            "groups": summary.groups,
+            "lag": ranked(&summary.lag),
+            "deadLetters": ranked(&summary.dead_letters),
             "complete": summary.omitted.is_empty() && !survey.sets.is_empty(),
             "omitted": omitted.collect::<Value>(),
         },

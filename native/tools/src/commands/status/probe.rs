@@ -1,24 +1,12 @@
-//! The I/O of the commands that survey a cluster.
+//! The timing of the commands that survey a cluster.
 
 use std::time::{Duration, Instant};
 
-use futures::future::LocalBoxFuture;
-use skylark_admin::{Exchange, Invocation, Transport};
-
-use crate::args::cluster::ClusterArgs;
-use crate::commands::admin::transport::{Tcp, set_tls};
-use crate::terminal::{CommandError, escape};
+use crate::terminal::escape;
 
 /// The time to wait for each response.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-
-/// Returns an invocation whose requests fail after `timeout`.
-pub fn prober(cluster: &ClusterArgs, timeout: Duration) -> Result<Invocation, CommandError> {
-    set_tls(cluster.tls.connector()?);
-    let namesrvs = cluster.namesrv.split(';').map(String::from).collect();
-    Ok(Invocation::new(TimedTransport { timeout }, namesrvs, cluster.auth.credentials()?))
-}
 
 /// Paces the repetitions of a check, up to a time limit.
 pub struct Patience {
@@ -43,21 +31,5 @@ impl Patience {
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
         true
-    }
-}
-
-/// The admin transport with a shorter timeout.
-struct TimedTransport {
-    timeout: Duration,
-}
-
-impl Transport for TimedTransport {
-    fn exchange<'a>(&'a self, address: &'a str, frame: Vec<u8>) -> Exchange<'a> {
-        let response = tokio::time::timeout(self.timeout, Tcp.exchange(address, frame));
-        Box::pin(async { response.await.unwrap_or_else(|_| Err(format!("no response within {:?}", self.timeout))) })
-    }
-
-    fn sleep(&self, duration: Duration) -> LocalBoxFuture<'_, ()> {
-        Box::pin(tokio::time::sleep(duration))
     }
 }

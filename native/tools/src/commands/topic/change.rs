@@ -12,7 +12,7 @@ use skylark_core::wire::types::TopicConfig;
 use super::keep_order::KeepOrder;
 use super::show::{config_json, format_attributes, format_perm, total_messages};
 use crate::args::name::TopicName;
-use crate::commands::scope::{BrokerFilter, Cluster, Scope, parse_attribute, print_notes, print_sentence};
+use crate::commands::scope::{BrokerScope, Cluster, Scope, parse_attribute, print_notes, print_sentence};
 use crate::terminal::confirm::Confirmation;
 use crate::terminal::table::{Cell, Table, Tone};
 use crate::terminal::{CommandError, pluralize};
@@ -56,9 +56,7 @@ pub(super) struct Change {
     #[command(flatten)]
     confirmation: Confirmation,
     #[command(flatten)]
-    brokers: BrokerFilter,
-    #[command(flatten)]
-    scope: Scope,
+    scope: BrokerScope,
 }
 
 #[derive(Debug, Args)]
@@ -87,7 +85,7 @@ fn parse_perm(text: &str) -> Result<i32, String> {
 impl Change {
     pub(super) async fn create(self) -> Result<(), CommandError> {
         let topic = self.topic.get();
-        let cluster = self.scope.discover(&self.brokers.names, None).await?;
+        let cluster = self.scope.discover(&self.scope.brokers, None).await?;
         // Scripts rely on this command to succeed while a master is down.
         let has_skipped = !self.scope.json && cluster.skip_brokers_without_master();
         let has_skipped = has_skipped || !cluster.absent_brokers().await.is_empty();
@@ -101,7 +99,7 @@ impl Change {
                 return self.print_updates(&updates);
             }
             let names: Vec<_> = updates.iter().map(|update| &*update.broker.name).collect();
-            let is_everywhere = self.brokers.names.is_empty()
+            let is_everywhere = self.scope.brokers.is_empty()
                 && updates.len() == cluster.brokers().len()
                 && !has_skipped
                 && cluster.failures().is_empty();
@@ -119,7 +117,7 @@ impl Change {
             ));
         }
         let spreads = retains_dead_letters(topic, &change.attributes);
-        let cluster = self.scope.discover(&self.brokers.names, (!spreads).then_some(topic)).await?;
+        let cluster = self.scope.discover(&self.scope.brokers, (!spreads).then_some(topic)).await?;
         let plan = cluster.plan_topic_change(topic, &change, spreads).await;
         self.scope.check_plan(&cluster, true)?;
         if spreads && plan.iter().all(|update| update.before.is_none()) {

@@ -6,15 +6,14 @@ use clap::Args;
 use serde_json::{Value, json};
 use skylark_admin::json::Json as _;
 use skylark_admin::operator::{TopicDescription, TopicState};
+use skylark_core::wire::body::QueueStats;
 use skylark_core::wire::body::storage::FOREVER_HOURS;
 use skylark_core::wire::body::storage::TopicStorage;
-use skylark_core::wire::body::{QueueStats, TopicList};
-use skylark_core::wire::request::{Namesrv, Request};
 use skylark_core::wire::types::TopicConfig;
 
 use super::storage;
 use crate::args::name::TopicName;
-use crate::commands::scope::{BrokerFilter, Scope, check_complete};
+use crate::commands::scope::{BrokerScope, Scope, check_complete};
 use crate::terminal::table::{Cell, Table, Tone};
 use crate::terminal::{CommandError, escape, print_line};
 
@@ -29,16 +28,17 @@ pub(super) struct Show {
     #[command(flatten)]
     topic: TopicName,
     #[command(flatten)]
-    brokers: BrokerFilter,
-    #[command(flatten)]
-    scope: Scope,
+    scope: BrokerScope,
 }
 
 impl ListTopics {
     pub(super) async fn run(self) -> Result<(), CommandError> {
         let client = self.scope.connection.connect().await?;
         let topics = match &self.scope.cluster {
-            Some(cluster) => self.topics_of(cluster).await,
+            // A NameServer returns an empty list for an unknown cluster, but the discovery fails.
+            Some(name) => {
+                self.scope.discover(&[], None).await?.cmd.topic_names(Some(name)).await.map_err(CommandError::from)
+            }
             None => client.admin().topics().await.map_err(Into::into),
         };
         let is_for_human = !self.scope.json && std::io::stdout().is_terminal();
@@ -64,24 +64,12 @@ impl ListTopics {
         table.print();
         Ok(())
     }
-
-    /// Returns the sorted topics of one cluster, from the first NameServer that lists them.
-    async fn topics_of(&self, cluster: &str) -> Result<Vec<String>, CommandError> {
-        // A NameServer returns an empty list for an unknown cluster, but this call fails.
-        self.scope.discover(&[], None).await?;
-        let request = Request::Namesrv(Namesrv::ClusterTopics { cluster });
-        let requests = self.scope.connection.namesrv.split(';').map(|at| Box::pin(self.scope.request(at, &request)));
-        let (response, _) = futures::future::select_ok(requests).await?;
-        let mut topics = TopicList::decode(&response.body).map_err(skylark_admin::CommandError::from)?.topics;
-        topics.sort();
-        Ok(topics)
-    }
 }
 
 impl Show {
     pub(super) async fn describe(self) -> Result<(), CommandError> {
         let topic = self.topic.get();
-        let cluster = self.scope.discover_all(&self.brokers.names, Some(topic)).await?;
+        let cluster = self.scope.discover_all(&self.scope.brokers, Some(topic)).await?;
         let TopicDescription { states, storage, groups } = cluster.describe_topic(topic, true).await;
         if states.is_empty() {
             return Err(cluster.not_found("topic", topic).into());
@@ -141,7 +129,7 @@ impl Show {
 
     pub(super) async fn stats(self) -> Result<(), CommandError> {
         let topic = self.topic.get();
-        let cluster = self.scope.discover_all(&self.brokers.names, Some(topic)).await?;
+        let cluster = self.scope.discover_all(&self.scope.brokers, Some(topic)).await?;
         // Scripts rely on this command to succeed while a master is down.
         cluster.skip_brokers_without_master();
         let states = cluster.topic(topic).await;
