@@ -18,7 +18,7 @@ fn operator(cluster: &Cluster) -> Operator {
 }
 
 /// Waits until a setting has `value` on `count` brokers, and no other value.
-fn await_setting(operator: &Operator, key: &str, value: &str, count: usize) {
+pub fn await_setting(operator: &Operator, key: &str, value: &str, count: usize) {
     wait_for(&format!("{key}={value}"), TIMEOUT, || {
         let described = operator.run(&format!("config describe {key} --json")).json();
         let values: Vec<&Value> = described["settings"].as_array()?.iter().map(|it| &it["value"]).collect();
@@ -61,7 +61,14 @@ fn safest_settings_prevail_at_adoption_and_then_only_a_command_changes_them() {
     await_setting(&operator, "flushDiskType", "SYNC_FLUSH", 2);
 
     assert!(operator.try_run("config set fileReservedTime=1 fileReservedTime=2").stderr.contains("given twice"));
-    operator.run("config set fileReservedTime=100 flushDiskType=ASYNC_FLUSH");
+    for (mistake, hint) in
+        [("fileReservedtime=1", "did you mean fileReservedTime"), ("fileReservedTime=30d", "set it to")]
+    {
+        let refused = operator.try_run(&format!("config set {mistake}"));
+        assert!(refused.code == 2 && refused.stderr.contains(hint), "{refused:?}");
+    }
+    assert!(!operator.run("config set fileReservedTime=800").stderr.contains("shorter"));
+    assert!(operator.run("config set fileReservedTime=100 flushDiskType=ASYNC_FLUSH").stderr.contains("shorter"));
     assert!(b.stop().success());
     let b = cluster.start_broker("b", "fileReservedTime=1");
     let c = cluster.start_broker("c", "fileReservedTime=2000\nflushDiskType=SYNC_FLUSH");

@@ -72,7 +72,9 @@ fn missing_catalog(cluster: &str, copies: &[CatalogCopy]) -> Option<Problem> {
     let note = |remedy| Problem::degraded("no-catalog", cluster, message, remedy).with_health(Health::Healthy);
     Some(match statuses.iter().find_map(|status| status.error.as_deref()) {
         Some(error) => note(error).into_warning(),
-        None => note("start and upgrade every NameServer; a master then creates the catalog within seconds"),
+        None => {
+            note("start and upgrade every NameServer and one master, which then creates the catalog within seconds")
+        }
     })
 }
 

@@ -95,7 +95,7 @@ json_values! {
         }
         Value::Object(map)
     }, |_| "Readonly<Record<string, string>>";
-    impl for crate::Properties: |it| Dictionary(it.iter().collect()).to_json(), |all| Dictionary::typescript(all);
+    impl for skylark_core::ordered::OrdMap<String, String>: |it| Dictionary(it.iter().collect()).to_json(), |all| Dictionary::typescript(all);
     impl<T> for &T: |it| T::to_json(it), |all| T::typescript(all);
     impl<T> for Option<T>: |it| it.as_ref().map_or(Value::Null, T::to_json), |all| format!("{} | null", T::typescript(all));
     impl<T> for Vec<T>: |it| it.iter().map(T::to_json).collect(), |all| format!("readonly {}[]", T::typescript(all));

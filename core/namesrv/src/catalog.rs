@@ -68,6 +68,7 @@ struct Follower {
     /// The version of the broker's copy at its last exchange, which is 0 without rows.
     version: i64,
     offers: Vec<(String, String)>,
+    can_offer: bool,
     /// The broker's report, with its serial number on this NameServer and the size of its message.
     report: Option<(u64, usize, Report)>,
     /// If the broker is the owner, the serial number of the last report that it has received.
@@ -262,6 +263,7 @@ impl NameServer {
         }
         let follower = self.catalogs.followers.entry(conn).or_default();
         follower.version = request.stamp.version;
+        follower.can_offer = request.can_offer;
         request.offers.retain(|(key, value)| is_shared(key) && value.len() <= MAX_OFFER_BYTES);
         request.offers.truncate(SHARED_SETTINGS.len());
         let has_new_offers = core::mem::replace(&mut follower.offers, request.offers.clone()) != request.offers;
@@ -297,6 +299,8 @@ impl NameServer {
             if request.is_owner {
                 let followers = self.catalogs.followers.values().filter(|follower| follower.cluster == *cluster);
                 response.offers = followers.flat_map(|follower| follower.offers.clone()).collect();
+                response.has_all_offers =
+                    response.registered.as_ref().is_some_and(|it| self.has_all_offers(cluster, it));
             }
             self.record_store(conn, &request);
             self.record_lockouts(&request);
@@ -371,6 +375,15 @@ impl NameServer {
         let follows = |conn| self.catalogs.followers.get(conn).is_some_and(|follower| follower.cluster == cluster);
         let brokers = self.live.values().filter(|live| live.identity.cluster == cluster);
         brokers.map(|live| follows(&live.conn).then(|| live.identity.name.clone())).collect()
+    }
+
+    /// Returns whether no member or replica is missing from the `registered` ones, and none of them runs Skylark 0.2.
+    fn has_all_offers(&self, cluster: &str, registered: &[String]) -> bool {
+        let mut followers = self.catalogs.followers.values().filter(|follower| follower.cluster == cluster);
+        let mut members = self.catalog(cluster).into_iter().flat_map(Catalog::brokers);
+        followers.all(|follower| follower.can_offer)
+            && members.all(|member| registered.iter().any(|name| name == member))
+            && self.departed.names(cluster).next().is_none()
     }
 
     /// Stores the sender's report. If the sender is the owner, returns the next report that it has not received.

@@ -585,6 +585,42 @@ fn store_under_a_new_name_waits_until_a_silent_master_has_expired() {
 }
 
 #[test]
+fn offers_are_complete_only_if_every_node_runs_and_can_offer() {
+    use skylark_core::wire::body::catalog::{ACTIVE, Kind, Row, SyncRequest, SyncResponse};
+    use skylark_core::wire::request::CatalogRequest;
+
+    let exchange = |namesrv: &mut NameServer, conn, can_offer| {
+        let row = |name| Arc::new(Row { version: 1, definition: Some(ACTIVE.into()), ..Row::new(Kind::Broker, name) });
+        let rows = vec![row("a"), row("b")];
+        let is_owner = conn == 1;
+        let mut request = SyncRequest { cluster: "C".into(), rows, is_owner, can_offer, ..SyncRequest::default() };
+        request.stamp.head.id = "1".into();
+        let sync = Request::Catalog(CatalogRequest::Sync { sealed_by: None, body: Body(&request.encode()) });
+        let Reply::Body(body) = call_namesrv(namesrv, conn, &sync) else { panic!("the exchange was refused") };
+        SyncResponse::decode(&body).expect("a response").has_all_offers
+    };
+    let namesrv = &mut NameServer::new(NamesrvConfig { warm_up_ms: 0, ..NamesrvConfig::default() }, NOW);
+    let register_slave = |namesrv: &mut NameServer, conn| {
+        call_namesrv(namesrv, conn, &Request::RegisterBroker(RegisterBroker { id: 1, ..broker("b", "h:3") }))
+    };
+    assert!(register(namesrv, 1, "a", "h:1"));
+    assert!(!exchange(namesrv, 1, true), "the member b is down");
+    assert!(register(namesrv, 2, "b", "h:2"));
+    assert!(!exchange(namesrv, 1, true), "b has not exchanged the catalog");
+    exchange(namesrv, 2, true);
+    assert!(exchange(namesrv, 1, true));
+
+    register_slave(namesrv, 3);
+    exchange(namesrv, 3, false);
+    assert!(!exchange(namesrv, 1, true), "the slave runs Skylark 0.2");
+    namesrv.handle_closed(NOW, ConnId(3));
+    assert!(!exchange(namesrv, 1, true), "the slave may return with that release");
+    register_slave(namesrv, 4);
+    exchange(namesrv, 4, true);
+    assert!(exchange(namesrv, 1, true));
+}
+
+#[test]
 fn number_of_departed_brokers_is_limited() {
     // This test covers guarantee SEC-10.
     let mut namesrv = NameServer::new(NamesrvConfig::default(), NOW);

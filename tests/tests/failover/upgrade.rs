@@ -14,6 +14,7 @@ use skylark_tests::{Cluster, binary, wait_for};
 
 use super::{Load, QUEUES, TIMEOUT, TOPIC};
 use crate::catalog::Operator;
+use crate::catalog_adoption::await_setting;
 use crate::cli_status::{topics_and_groups, wait_for_status};
 
 /// The commit of the oldest release from which a cluster upgrades one node at a time.
@@ -26,6 +27,32 @@ const SECOND: &str = "second";
 #[ignore = "builds an earlier release; run `cargo xtask soak upgrade`"]
 fn rolling_upgrade_and_rollback_lose_nothing() {
     upgrade(&old_program(), &binary());
+}
+
+#[test]
+#[ignore = "builds an earlier release; run `cargo xtask soak upgrade`"]
+fn broker_that_is_upgraded_last_keeps_its_safer_settings() {
+    let old = old_program();
+    let mut cluster = Cluster::builder().namesrv_program(&old).start_namesrv();
+    let settings = [("a", "fileReservedTime=1\nautoCreateTopicEnable=false"), ("b", "fileReservedTime=720")];
+    let [a, b] = settings.map(|(name, settings)| cluster.start_broker_with(name, settings, &old));
+    for broker in [&a, &b] {
+        broker.connect().create_topic(TOPIC, 1);
+    }
+    let operator = Operator(cluster.namesrv.namesrv.clone(), "");
+    cluster.upgrade_namesrv();
+    assert!(a.stop().success());
+    let _a = cluster.start_broker("a", settings[0].1);
+    operator.settled(3);
+    // The old broker follows this change, and any earlier one.
+    operator.run("group create marker");
+    let described = operator.run(&format!("config describe fileReservedTime --json --broker {}", b.broker)).json();
+    assert_eq!(described["settings"][0]["value"], "720");
+
+    assert!(b.stop().success());
+    let _b = cluster.start_broker("b", settings[1].1);
+    await_setting(&operator, "fileReservedTime", "720", 2);
+    await_setting(&operator, "autoCreateTopicEnable", "true", 2);
 }
 
 /// Returns the binary of the baseline release.

@@ -8,7 +8,7 @@ use skylark_core::config::{BrokerConfig, SETTINGS};
 use skylark_core::prelude::*;
 use skylark_core::settings;
 use skylark_core::topic_attributes::{TopicPolicy, set_retention};
-use skylark_core::wire::body::catalog::{Kind, Row, Text};
+use skylark_core::wire::body::catalog::{Kind, Row, SyncResponse, Text};
 use skylark_store::Store;
 
 use crate::Broker;
@@ -55,10 +55,14 @@ impl<S: Store> Broker<S> {
         });
     }
 
-    /// Gives each shared setting the value that prevails among its row and `offers`. Runs on the owner.
-    pub(super) fn settle_shared_settings(&mut self, offers: &[(String, String)]) {
+    /// Gives each shared setting the value that prevails among its row and the offers. Runs on the owner.
+    pub(super) fn settle_shared_settings(&mut self, SyncResponse { offers, has_all_offers, .. }: &SyncResponse) {
         for key in SHARED_SETTINGS {
             let mut draft = self.tables.catalog.draft(Kind::Setting, key);
+            // A node of Skylark 0.2 would apply the first value at once, and delete messages that its own value keeps.
+            if draft.definition.is_none() && !has_all_offers {
+                continue;
+            }
             let own = draft.definition.is_none().then(|| setting_text(&self.config, key));
             let known: Vec<Text> = draft.variants().filter_map(|value| value.clone()).collect();
             let offered = offers.iter().filter(|(name, _)| name == key).map(|(_, value)| &**value);

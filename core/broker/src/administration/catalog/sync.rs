@@ -82,6 +82,7 @@ impl<S: Store> Broker<S> {
             initial_user: self.replaced_initial_user().filter(|_| with_users),
             claim: self.catalog.adoption.as_ref().and_then(|adoption| adoption.claim.clone()),
             offers: if self.catalog.is_founder() { self.catalog.offers.clone() } else { Vec::new() },
+            can_offer: true,
             ..SyncRequest::default()
         };
         let link = &mut self.catalog.links[at];
@@ -179,8 +180,8 @@ impl<S: Store> Broker<S> {
                 self.catalog.wake_links();
                 self.adopt_own_report();
             }
-            response.report.inspect(|report| self.adopt_report(report));
-            self.settle_shared_settings(&response.offers);
+            response.report.iter().for_each(|report| self.adopt_report(report));
+            self.settle_shared_settings(&response);
         }
         self.notify_outdated_routes();
         Ok(())

@@ -128,6 +128,7 @@ impl Config {
 impl Describe {
     async fn run(self) -> Result<(), CommandError> {
         let cluster = self.scope.discover(&self.scope.brokers, None).await?;
+        cluster.warn_absent().await;
         let mut settings = cluster.broker_settings().await;
         let is_unknown = |key: &&String| !settings.is_empty() && settings.iter().all(|setting| setting.key != **key);
         if let Some(key) = self.keys.iter().find(is_unknown) {
