@@ -270,6 +270,8 @@ fn permission_error_is_not_reported_as_an_outage() {
         let status = outcome.json();
         assert_eq!((outcome.code, column(&status["problems"], "kind")), (1, json!(["unchecked"])), "{outcome:?}");
         assert!(outcome.stdout.contains(r#""state":"denied""#) && !outcome.stdout.contains("unreachable"), "{status}");
+        let summary = &status["summary"];
+        assert!(summary["lag"]["total"].is_null() && summary["topics"].is_null(), "{status}");
     }
     let plaintext = run(namesrv, "status");
     assert!(plaintext.code == 4 && plaintext.stdout.contains("pass --tls"), "{plaintext:?}");

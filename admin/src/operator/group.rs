@@ -91,8 +91,9 @@ impl Member {
 }
 
 impl QueueLag {
+    /// Returns the number of stored messages that the group has not committed.
     pub fn lag(&self) -> u64 {
-        (self.offsets.broker - self.offsets.consumer).max(0) as u64
+        (self.offsets.broker - self.offsets.first.unwrap_or(self.offsets.consumer)).max(0) as u64
     }
 
     /// Returns the number of messages that consumers have pulled and not committed.

@@ -17,6 +17,8 @@ objects! {
         consumer: i64 = "consumerOffset",
         /// The store time of the last consumed message, in Unix milliseconds.
         last_timestamp: i64 = "lastTimestamp",
+        /// Skylark's extension: the queue's first offset, if it is above `consumer`.
+        first: Option<i64> = "minOffset",
         /// The next offset to pull.
         pull: i64 = "pullOffset",
         /// Skylark's extension: the number of jobs below `pull` that wait for a worker with a matching filter, if any.
@@ -121,7 +123,7 @@ mod tests {
     fn offset_bodies_encode_to_expected_json() {
         let text = |body: Vec<u8>| String::from_utf8(body).expect("UTF-8");
         let queue = MessageQueue { topic: "T".into(), broker: "b".into(), queue_id: 1 };
-        let offset = ConsumeOffset { broker: 9, consumer: 5, pull: 7, last_timestamp: 3, unclaimed: None };
+        let offset = ConsumeOffset { broker: 9, consumer: 5, pull: 7, last_timestamp: 3, ..ConsumeOffset::default() };
         let stats = ConsumeStats { queues: alloc::vec![(queue.clone(), offset)], consume_tps: 0.5 };
         assert_eq!(
             text(encode_all_consume_stats("h:1", &[("G".into(), alloc::vec![stats])], (4, 2))),

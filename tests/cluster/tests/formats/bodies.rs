@@ -176,7 +176,13 @@ fn offset_tables_use_queue_objects_as_keys() {
     assert!(body.starts_with(r#"{"offsetTable":{{"brokerName":"b-a","queueId":0,"topic":"主题\"T"}:{"lastUpdateTimestamp":0,"maxOffset":9,"minOffset":1},"#));
     assert!(body.ends_with(r#","topicPutTps":0.5}"#));
     assert_eq!(TopicStats::decode(body.as_bytes()), Ok(stats));
-    let offset = ConsumeOffset { broker: 10, consumer: 7, pull: 8, last_timestamp: 1_700_000_000_000, unclaimed: None };
+    let offset = ConsumeOffset {
+        broker: 10,
+        consumer: 7,
+        pull: 8,
+        last_timestamp: 1_700_000_000_000,
+        ..ConsumeOffset::default()
+    };
     let stats = ConsumeStats { queues: vec![(queue(3), offset)], consume_tps: 0.0 };
     assert!(String::from_utf8(stats.encode()).expect("UTF-8").starts_with(r#"{"consumeTps":0.0,"#));
     assert_eq!(ConsumeStats::decode(&stats.encode()), Ok(stats));

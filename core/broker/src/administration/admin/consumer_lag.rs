@@ -58,7 +58,7 @@ impl<S: Store> Broker<S> {
             // All lite topics share one row, whose offsets are counters.
             let [consumer, pull, broker] = [0, lite.in_flight, lite.lag].map(|ahead| (lite.consumed + ahead) as i64);
             let last_timestamp = lite.oldest.map_or(0, |at| at.0);
-            let offsets = ConsumeOffset { broker, consumer, pull, last_timestamp, unclaimed: None };
+            let offsets = ConsumeOffset { broker, consumer, pull, last_timestamp, ..ConsumeOffset::default() };
             return ConsumeStats { queues: [(self.message_queue(topic, 0), offsets)].into(), consume_tps };
         }
         let mut rows = Vec::with_capacity(queues as usize);
@@ -81,8 +81,10 @@ impl<S: Store> Broker<S> {
             let consumer = consumer.max(expired);
             let pull = pull.max(expired);
             let unclaimed = self.tables.offsets.count_unclaimed(&(group.into(), topic.into(), id), i64::MAX);
+            let bounds = self.log.queues().bounds(key, id);
             let offsets = ConsumeOffset {
-                broker: self.log.queues().bounds(key, id).max as i64,
+                broker: bounds.max as i64,
+                first: Some(bounds.min as i64).filter(|first| *first > consumer),
                 consumer,
                 pull,
                 last_timestamp: self.store_time(times, key, id, (consumer as u64).checked_sub(1)),

@@ -35,7 +35,7 @@ pub(super) fn print(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary<'_
     if !bridges.is_empty() {
         print_section(&bridges::table(&bridges));
     }
-    if survey.sets.iter().any(|set| summary.omitted.iter().all(|(name, _)| *name != set.name)) {
+    if summary.has_totals {
         print_section(&summary_table(survey, summary));
     }
     print_notes(&diagnosis.notes);
@@ -156,7 +156,11 @@ fn summary_table(survey: &Survey, summary: &Summary<'_>) -> Table {
     let mut table = Table::default();
     let label = |text| Cell::from(text).tone(Tone::Heading);
     let omitted: Vec<&str> = summary.omitted.iter().map(|(name, _)| *name).collect();
-    let scope = if omitted.is_empty() { String::new() } else { format!("(all totals omit {})", omitted.join(", ")) };
+    let scope = if omitted.is_empty() {
+        String::new()
+    } else {
+        format!("(all totals are incomplete for {})", omitted.join(", "))
+    };
     table.row([label("Topics"), summary.topics.into(), scope.into()]);
     table.row([label("Consumer groups"), summary.groups.into()]);
     for (name, (total, top)) in [("Consumer lag", &summary.lag), ("Stored dead letters", &summary.dead_letters)] {
@@ -208,22 +212,24 @@ pub(super) fn to_json(survey: &Survey, diagnosis: &Diagnosis, summary: &Summary<
         })
     });
     let differences = survey.comparisons.values().flat_map(|comparison| &comparison.differences);
+    let known = |total: u64| summary.has_totals.then_some(total);
     let ranked = |(total, top): &Ranking<'_>| {
         let top = top.iter().map(|(group, messages)| json!({ "group": group, "messages": messages }));
-        json!({ "total": total, "highest": top.collect::<Value>() })
+        json!({ "total": known(*total), "highest": top.collect::<Value>() })
     };
+    let has_response = survey.namesrvs.iter().any(|namesrv| namesrv.brokers.is_ok());
     let omitted = summary.omitted.iter().map(|(broker, reason)| json!({ "broker": broker, "reason": reason }));
     json!({
         "status": diagnosis.health.name(),
         "namesrvs": namesrvs.collect::<Value>(),
-        "namesrvsAgree": do_namesrvs_agree(&survey.namesrvs),
+        "namesrvsAgree": has_response.then(|| do_namesrvs_agree(&survey.namesrvs)),
         "brokers": brokers.collect::<Value>(),
         "raftGroups": raft_groups.collect::<Value>(),
         "bridges": collect_bridges(survey).into_iter().map(bridges::to_json).collect::<Value>(),
         "edges": health_counts(&survey.edges()).into_iter().collect::<Value>(),
         "summary": {
-            "topics": summary.topics,
-            "groups": summary.groups,
+            "topics": known(summary.topics as u64),
+            "groups": known(summary.groups as u64),
             "lag": ranked(&summary.lag),
             "deadLetters": ranked(&summary.dead_letters),
             "complete": summary.omitted.is_empty() && !survey.sets.is_empty(),

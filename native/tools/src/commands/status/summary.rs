@@ -13,6 +13,8 @@ pub(super) struct Summary<'a> {
     pub lag: Ranking<'a>,
     /// The stored dead letters, including those that were resent.
     pub dead_letters: Ranking<'a>,
+    /// Whether the totals cover at least one whole broker. Otherwise, they are unknown.
+    pub has_totals: bool,
     /// The name of each broker that the totals omit, with the reason.
     pub omitted: Vec<(&'a str, String)>,
 }
@@ -34,12 +36,14 @@ impl<'a> Summary<'a> {
         let silent = survey.sets.iter().filter(|set| set.master().is_none());
         let silent = silent.map(|set| (&*set.name, "it has no responding master".into()));
         let missing = survey.missing_brokers().into_iter().map(|name| (name, "it is not registered".into()));
+        let omitted: Vec<_> = failed.chain(silent).chain(missing).collect();
         Self {
             topics: all_topics(&survey.namesrvs).into_iter().filter(|topic| !is_system_topic(topic, &brokers)).count(),
             groups: names.collect::<OrdSet<_>>().len(),
             lag: rank(found.groups.iter().map(|(name, group)| (&**name, group.activity.lag))),
             dead_letters: rank(found.dead_letters.iter().map(|(name, count)| (&**name, count.total))),
-            omitted: failed.chain(silent).chain(missing).collect(),
+            has_totals: survey.sets.iter().any(|set| omitted.iter().all(|(name, _)| *name != set.name)),
+            omitted,
         }
     }
 }
