@@ -81,7 +81,8 @@ fn commands_of_the_guide_restore_messages_and_users() {
     run(&original, "user create app --password app-secret");
 
     let blocks = include_str!("../../docs/operate/backup.md").split("```sh\n").skip(1);
-    let script: String = blocks.filter_map(|block| block.split("```").next()).take(2).collect();
+    let script = blocks.filter_map(|block| block.split("```").next()).find(|block| block.contains("store export"));
+    let script = script.expect("the commands for one store");
     let script = format!("skylark() {{ \"$0\" \"$@\"; }}\n{}", script.replace("/var/lib/skylark", "store"));
     let output = Command::new("sh").args(["-ec", &script]).arg(binary()).current_dir(dir.join(".")).output();
     assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");

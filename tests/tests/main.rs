@@ -24,6 +24,7 @@ mod cli_status;
 mod clients;
 mod closed_cluster;
 mod cluster_admin;
+mod cluster_backup;
 mod clusters;
 mod crash;
 mod dedup;

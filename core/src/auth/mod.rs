@@ -320,7 +320,7 @@ impl AccessControl {
             return Ok(());
         }
         if rules::requires_super_user(request) {
-            return Err(denied("permission denied: this request requires a super user (userType Super)"));
+            return Err(denied(SUPER_USER_REQUIRED));
         }
         if !self.requires_authorization(request.code()) {
             return Ok(());
@@ -333,6 +333,11 @@ impl AccessControl {
             send_rules::check_token_holder(request, &self.cluster, require)?;
         }
         rules::check_request(request, &self.cluster, require)
+    }
+
+    /// Checks that `principal` is a super user or the server's operator.
+    pub fn permit_super_user(&self, principal: &Principal, peer_ip: IpAddr) -> Result<(), Refusal> {
+        self.restricted_caller(principal, peer_ip)?.map_or(Ok(()), |_| Err(denied(SUPER_USER_REQUIRED)))
     }
 
     /// Checks that `principal` may perform at least one of `actions` on `topic`. The broker calls this for topics that
@@ -493,6 +498,8 @@ impl Caller<'_> {
         .with_reason(cause))
     }
 }
+
+const SUPER_USER_REQUIRED: &str = "permission denied: this request requires a super user (userType Super)";
 
 fn denied(reason: impl Into<String>) -> Refusal {
     Refusal::new(Code::NO_PERMISSION, reason)

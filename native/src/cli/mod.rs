@@ -25,6 +25,7 @@ use std::str::FromStr;
 use clap::error::ErrorKind;
 use clap::{Parser, Subcommand, ValueEnum};
 use nix::sys::stat::Mode;
+use skylark_tools::commands::Command as Tool;
 use skylark_tools::eprint_line;
 use skylark_tools::terminal::{CommandError, check_stdout, escape, hints, output};
 use tracing::level_filters::LevelFilter;
@@ -73,7 +74,9 @@ enum Command {
     /// Run a local test cluster, with each server in its own process.
     Cluster(commands::cluster::LocalCluster),
     #[command(flatten)]
-    Tool(skylark_tools::commands::Command),
+    Tool(Tool),
+    /// Create a broker's store from a backup, or verify a backup.
+    Restore(commands::restore::RestoreCommand),
     /// Check that a host can stop, or replace it.
     Peers(commands::peers::PeersCommand),
     /// Issue a token (JWT) for an application user, for trials.
@@ -140,7 +143,7 @@ fn run(command: Command, format: LogFormat) -> Result<(), CommandError> {
     // The log is the only output of `skylark bridge`.
     init_logging(format, if matches!(command, Command::Bridge(_)) { LevelFilter::INFO } else { LevelFilter::WARN })?;
     raise_open_file_limit();
-    if command.is_server() || matches!(command, Command::Tool(skylark_tools::commands::Command::Store(_))) {
+    if command.is_server() || matches!(command, Command::Tool(Tool::Store(_) | Tool::Backup(_)) | Command::Restore(_)) {
         // Stores and archives are for this account only (SEC-13).
         nix::sys::stat::umask(Mode::S_IRWXG | Mode::S_IRWXO);
     }
@@ -170,6 +173,7 @@ fn run(command: Command, format: LogFormat) -> Result<(), CommandError> {
             Command::Bridge(bridge) => bridge.run().await,
             Command::Cluster(cluster) => cluster.run().await,
             Command::Tool(tool) => tool.run().await,
+            Command::Restore(restore) => restore.run().await,
             Command::Peers(peers) => peers.run().await,
             Command::Token(token) => token.run(),
             Command::Config(config) => config.run().await,

@@ -299,7 +299,8 @@ fn setting_flags(command: &Command) -> Option<OptionText> {
         let common = command.get_arguments().filter(|arg| is_setting(arg) && !arg.is_hide_set());
         let common: Vec<String> = common.filter_map(Arg::get_long).map(|long| format!("`--{long}`")).collect();
         let target = format!("configuration.md#{}-settings", server.to_lowercase());
-        let description = format!("Set a [{server} setting]({target}) with its flag, such as {}.", common.join(", "));
+        let examples = if common.is_empty() { String::new() } else { format!(", such as {}", common.join(", ")) };
+        let description = format!("Set a [{server} setting]({target}) with its flag{examples}.");
         OptionText { name: "--<SETTING>".to_owned(), item: format!("- `--<SETTING> <VALUE>`: {description}\n") }
     })
 }

@@ -26,6 +26,7 @@ use crate::server::forward::handshake::accept_introduction;
 use crate::server::forward::namesrv::NamesrvRelay;
 use crate::server::forward::sends::{SendForwarder, SendRoutes};
 use crate::server::grpc::{self, Grpc};
+use crate::server::http::backup::Backups;
 use crate::server::http::site::{Monitored, Site};
 use crate::server::http::topics::Topics;
 use crate::server::http::{self, HttpRouter, is_local_health_check};
@@ -57,6 +58,7 @@ pub struct Listener {
     relay: Option<Arc<NamesrvRelay>>,
     send_routes: Option<Arc<SendRoutes>>,
     topics: Topics,
+    backups: Option<Arc<Backups>>,
     grpc: Grpc,
     trusted_proxies: Arc<TrustedProxies>,
     /// Whether a front door may connect on behalf of its clients.
@@ -121,6 +123,7 @@ impl Listener {
             relay: None,
             send_routes: None,
             topics: Topics::None,
+            backups: None,
             grpc: Grpc::None,
             trusted_proxies: Arc::default(),
             accepts_introductions: false,
@@ -229,6 +232,10 @@ impl Listener {
         Self { topics, ..self }
     }
 
+    pub(crate) fn with_backups(self, backups: Arc<Backups>) -> Self {
+        Self { backups: Some(backups), ..self }
+    }
+
     /// Sets the server for gRPC calls.
     pub(crate) fn with_grpc(self, grpc: Grpc) -> Self {
         Self { grpc, ..self }
@@ -276,8 +283,8 @@ impl Listener {
         server: Box<dyn Monitored>,
         remoting: Remoting,
     ) {
-        let Self { tls, grpc, topics, trusted_proxies, accepts_introductions, .. } = self;
-        let site = Arc::new(Site { router, server, topics });
+        let Self { tls, grpc, topics, backups, trusted_proxies, accepts_introductions, .. } = self;
+        let site = Arc::new(Site { router, server, topics, backups });
         let services = Arc::new(Services { site, tls, grpc, remoting, trusted_proxies, accepts_introductions });
         let sockets = [Some(self.socket), self.vip, self.alias].into_iter().flatten();
         futures::future::join_all(sockets.map(|socket| accept(socket, &budgets, &services))).await;

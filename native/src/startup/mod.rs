@@ -35,6 +35,7 @@ use crate::server::forward::namesrv::LocalBroker;
 use crate::server::forward::sends::SendRoutes;
 use crate::server::grpc::{Grpc, GrpcBroker};
 use crate::server::http::HttpRouter;
+use crate::server::http::backup::Backups;
 use crate::server::http::topics::{BrokerTopics, Changes, Topics};
 use crate::server::listen::Listener;
 use crate::server::peer_handshake::PeerAcceptor;
@@ -258,7 +259,7 @@ impl RunningBroker {
         let handshake = replication.is_some().then(PeerAcceptor::new).transpose()?;
         let advertised = config.advertise.clone();
         let directory = Directory::of_broker(&config, tls.clone());
-        let listener = listener.with_proxies(&config.trusted_proxies);
+        let listener = listener.with_proxies(&config.trusted_proxies).with_backups(Backups::new(&config));
         let forwarder = Forwarder::for_broker(&directory, &config);
         let machine = Broker::new(config, log, recovered, tables, seed, clock.now());
         save_disk_limit(machine.config());

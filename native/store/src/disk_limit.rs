@@ -67,6 +67,11 @@ impl DiskGuard {
         Self::new(&existing_parent(archive), Some(store))
     }
 
+    /// Protects the stores that share a disk with `file`.
+    pub fn for_file(file: &Path) -> Self {
+        Self::new(&existing_parent(file), None)
+    }
+
     /// Protects the stores around `store`. If there is none, the import must not take the disk past the default limit.
     pub fn for_import(store: &Path) -> Self {
         let dir = existing_parent(store);
@@ -102,6 +107,12 @@ impl DiskGuard {
         if let Some(space) = space(&dir) {
             self.limits.push(Limit { store: store.to_owned(), dir, threshold: Threshold::new(load(store), space) });
         }
+    }
+
+    /// Fails unless an output of unknown size, which has `len` bytes, can grow by `more`.
+    pub fn check_growth(&mut self, len: u64, more: u64) -> Result<(), LimitExceeded> {
+        self.size = len + more;
+        self.check(more)
     }
 
     /// Fails unless `remaining` more bytes fit. Call this before each write, because other processes use the disk too.
@@ -182,6 +193,8 @@ pub struct LimitExceeded {
     percent: u8,
     missing: u64,
 }
+
+impl std::error::Error for LimitExceeded {}
 
 impl fmt::Display for LimitExceeded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

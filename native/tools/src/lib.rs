@@ -7,6 +7,7 @@
 pub mod terminal;
 
 pub mod args;
+pub mod backup;
 pub mod bench;
 pub mod bridge_driver;
 pub mod commands;

@@ -107,7 +107,7 @@ const RULES: &[(&str, &str)] = &[
     ("docs/reference/cli.md", "unit:cli::reference"),
     ("docs/reference/configuration.md", "unit:cli::reference"),
     ("docs/internals/releasing.md", "unit:xtask"),
-    ("docs/operate/backup.md", "mod:backup"),
+    ("docs/operate/backup.md", "mod:backup mod:cluster_backup"),
     ("docs/operate/deploy.md", "tidy mod:deploy"),
     ("docs/operate/production.md", "tidy web:production web:grow"),
     ("docs/operate/grow.md", "tidy web:grow"),

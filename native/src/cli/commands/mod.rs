@@ -8,5 +8,6 @@ pub(crate) mod config;
 pub(crate) mod gateway;
 pub(crate) mod namesrv;
 pub(super) mod peers;
+pub(super) mod restore;
 pub(super) mod token;
 pub(crate) mod up;

@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use hyper::body::{Body as _, Bytes, Incoming};
-use hyper::{HeaderMap, Request, StatusCode, Version, header};
+use hyper::{HeaderMap, Method, Request, StatusCode, Version, header};
+use skylark_http::ApiError;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use super::backup::Backups;
 use super::connection::UpgradeTarget;
 use super::peer::Peer;
 use super::request::RequestHead;
@@ -60,6 +62,8 @@ pub(crate) struct Site {
     pub(crate) router: Arc<HttpRouter>,
     pub(crate) server: Box<dyn Monitored>,
     pub(crate) topics: Topics,
+    /// `None` unless the listener is a broker's.
+    pub(crate) backups: Option<Arc<Backups>>,
 }
 
 impl Site {
@@ -120,6 +124,7 @@ impl Site {
                     Err(error) => topics::error_response(error),
                 }
             }
+            Route::Backup => Box::pin(self.backup(peer, &head, headers)).await.unwrap_or_else(topics::error_response),
         };
         match response.status() {
             StatusCode::SWITCHING_PROTOCOLS => {
@@ -132,16 +137,29 @@ impl Site {
         }
     }
 
+    async fn backup(&self, peer: &Arc<Peer>, head: &RequestHead, headers: &HeaderMap) -> Result<Response, ApiError> {
+        Gate { router: &self.router, peer, head }.permit_backup(headers).await?;
+        let backups = self.backups.clone().ok_or_else(|| ApiError::not_found("only a broker's port serves backups"))?;
+        peer.mark_established();
+        if head.method == Method::POST { backups.confirm().await } else { backups.export().await }
+    }
+
+    async fn render_metrics(&self) -> Arc<str> {
+        let metrics = self.server.metrics().await;
+        let backup = self.backups.as_ref().and_then(|backups| backups.metric());
+        backup.map_or_else(|| Arc::clone(&metrics), |backup| [&*metrics, &backup].concat().into())
+    }
+
     async fn metrics(&self, peer: &Arc<Peer>) -> Response {
         let response = |metrics: Arc<str>| plain(StatusCode::OK, Bytes::from_owner(Arc::<[u8]>::from(metrics)));
-        let metrics = self.server.metrics().await;
+        let metrics = self.render_metrics().await;
         let len = metrics.len();
         if let Some(charge) = peer.charge(len) {
             return response(metrics).holding(charge);
         }
         drop(metrics);
         let permit = LARGE_RESPONSE_PERMIT.acquire().await;
-        let metrics = self.server.metrics().await;
+        let metrics = self.render_metrics().await;
         peer.state().deadline = Some(Instant::now() + frame_timeout(len));
         response(metrics).holding(permit).closing()
     }

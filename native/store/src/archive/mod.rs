@@ -37,7 +37,7 @@ use skylark_store::recovery::{RecoveredStore, RecoveryProgress};
 use skylark_store::{SavedTables, StoreError, Table, UnitRun};
 
 use self::expired::ExpiredMessages;
-pub use self::online::export_online;
+pub use self::online::{export_online, read_users};
 use super::dir::{OpenError, StoreDir};
 use super::disk_limit::{DiskGuard, LimitExceeded};
 use super::fs::FileSystem;
@@ -419,6 +419,18 @@ pub fn import(
     input: &mut impl Read,
     delay_levels: DelayLevels,
     guard: DiskGuard,
+    progress: impl FnMut(&str, u64, u64),
+) -> Result<Imported, TransferError> {
+    import_with_users(dir, input, None, delay_levels, guard, progress)
+}
+
+/// Like [`import`], and gives the store the file of `users`.
+pub fn import_with_users(
+    dir: &Path,
+    input: &mut impl Read,
+    users: Option<&[u8]>,
+    delay_levels: DelayLevels,
+    guard: DiskGuard,
     mut progress: impl FnMut(&str, u64, u64),
 ) -> Result<Imported, TransferError> {
     let empty = |path: &Path| fs::read_dir(path).map_or(!path.exists(), |mut entries| entries.next().is_none());
@@ -438,6 +450,9 @@ pub fn import(
         }
     }
     let result = build(&staging, input, delay_levels, guard, &mut progress).and_then(|imported| {
+        if let Some(users) = users {
+            tables::write(&OsFileSystem::default(), &staging, Table::Users, users).map_err(TransferError::Store)?;
+        }
         fs::rename(&staging, dir).map_err(TransferError::Store)?;
         sync_parent_dir(dir).map_err(TransferError::Store)?;
         Ok(imported)
@@ -449,6 +464,35 @@ pub fn import(
     result
 }
 
+/// Verifies the archive in `input`, and returns the size of its log. `progress` receives the number of log bytes read and the
+/// total.
+pub fn read_through(input: &mut impl Read, mut progress: impl FnMut(u64, u64)) -> Result<u64, TransferError> {
+    let mut total = 0;
+    for_each_section(input, |header, section| {
+        total = header.end.0 - header.first.0;
+        if let Section::Log(at, _) = section {
+            progress(at.0 - header.first.0, total);
+        }
+        Ok(())
+    })?;
+    Ok(total)
+}
+
+fn for_each_section(
+    input: &mut impl Read,
+    mut visit: impl FnMut(ArchiveHeader, Section) -> Result<(), TransferError>,
+) -> Result<(), TransferError> {
+    let mut reader = Reader::new();
+    let mut buffer = vec![0; 256 << 10];
+    while let count @ 1.. = input.read(&mut buffer).map_err(TransferError::File)? {
+        reader.push(&buffer[..count]);
+        while let Some(section) = reader.next_section()? {
+            reader.header().map_or(Ok(()), |header| visit(header, section))?;
+        }
+    }
+    Ok(reader.finish()?)
+}
+
 fn build(
     dir: &Path,
     input: &mut impl Read,
@@ -456,33 +500,23 @@ fn build(
     mut guard: DiskGuard,
     progress: &mut impl FnMut(&str, u64, u64),
 ) -> Result<Imported, TransferError> {
-    let mut reader = Reader::new();
-    let mut buffer = vec![0; 256 << 10];
     let mut importer: Option<Importer> = None;
     let mut broker_name = None;
     let mut users = Vec::new();
-    let mut read = |reader: &mut Reader| -> Result<bool, TransferError> {
-        let count = input.read(&mut buffer).map_err(TransferError::File)?;
-        reader.push(&buffer[..count]);
-        Ok(count > 0)
-    };
-    while read(&mut reader)? {
-        while let Some(mut section) = reader.next_section()? {
-            let Some(header) = reader.header() else { continue };
-            if let Section::Table(Table::Topics, bytes) = &mut section {
-                broker_name = take_broker_name(bytes);
-                users = user_names::take(bytes);
-            }
-            let importer = match &mut importer {
-                Some(importer) => importer,
-                importer => importer.insert(Importer::new(dir, header)?),
-            };
-            guard.check(importer.remaining_bytes()).map_err(TransferError::DiskLimit)?;
-            importer.write_section(section).map_err(TransferError::Store)?;
-            progress("importing", importer.written_end.0 - header.first.0, header.end.0 - header.first.0);
+    for_each_section(input, |header, mut section| {
+        if let Section::Table(Table::Topics, bytes) = &mut section {
+            broker_name = take_broker_name(bytes);
+            users = user_names::take(bytes);
         }
-    }
-    reader.finish()?;
+        let importer = match &mut importer {
+            Some(importer) => importer,
+            importer => importer.insert(Importer::new(dir, header)?),
+        };
+        guard.check(importer.remaining_bytes()).map_err(TransferError::DiskLimit)?;
+        importer.write_section(section).map_err(TransferError::Store)?;
+        progress("importing", importer.written_end.0 - header.first.0, header.end.0 - header.first.0);
+        Ok(())
+    })?;
     let Some(mut importer) = importer else { return Err(ArchiveError::Truncated.into()) };
     let ends = std::mem::take(&mut importer.ends);
     let log = importer.header.end.0 - importer.header.first.0;

@@ -10,6 +10,7 @@
 use std::io::Write;
 use std::path::Path;
 
+use skylark_core::auth::Users;
 use skylark_core::ids::LogPos;
 use skylark_core::record::DelayLevels;
 use skylark_core::record::raft_marker::RAFT_TOPIC;
@@ -30,6 +31,26 @@ use crate::{OsFileSystem, SEGMENT, dir, tables};
 /// file and a table file of different versions.
 const TABLE_READS: usize = 3;
 
+/// Like [`tables::read`], while a broker may be saving the table.
+fn read_table(
+    path: &Path,
+    table: Table,
+    accept: &mut dyn FnMut(&[u8]) -> bool,
+) -> Result<Option<String>, TransferError> {
+    let files = OsFileSystem { read_only: true };
+    let mut read = || tables::read(&files, path, table, &mut *accept).map_err(TransferError::Store);
+    (1..TABLE_READS).try_fold(read()?, |warning, _| if warning.is_some() { read() } else { Ok(None) })
+}
+
+/// Returns the file of the users in the store in `path`, or `None` if it has no users. An export warns if it is corrupt.
+pub fn read_users(path: &Path) -> Result<Option<Vec<u8>>, TransferError> {
+    let mut file = None;
+    read_table(path, Table::Users, &mut |bytes| {
+        Users::decode(bytes).map(|users| file = (!users.is_empty()).then(|| bytes.to_vec())).is_ok()
+    })?;
+    Ok(file)
+}
+
 /// Writes an archive of the store in `path` to `out`, while a broker may be using the store. `progress` receives the
 /// number of log bytes exported and the total.
 pub fn export_online(
@@ -45,10 +66,7 @@ pub fn export_online(
         Some(CheckpointFile::UnsupportedVersion(version)) => return Err(dir::unsupported_version(path, version).into()),
         Some(CheckpointFile::Unknown) | None => return Err(TransferError::NoCheckpoint),
     };
-    let saved = read_tables(|table: Table, accept| {
-        let mut read = || tables::read(&files, path, table, &mut *accept).map_err(TransferError::Store);
-        (1..TABLE_READS).try_fold(read()?, |warning, _| if warning.is_some() { read() } else { Ok(None) })
-    })?;
+    let saved = read_tables(|table, accept| read_table(path, table, accept))?;
 
     // Open segments stay readable even if retention deletes them.
     let (segment, segments) = dir::list_segments(&files, path, None, SEGMENT)?;

@@ -17,7 +17,7 @@ mod query;
 mod retire;
 pub mod scope;
 pub mod status;
-mod store;
+pub(crate) mod store;
 mod topic;
 mod user;
 
@@ -66,6 +66,8 @@ pub enum Command {
         With neither flag, the command applies to all masters, unless its help says that -b or -c is required."
     )]
     Admin(admin::Admin),
+    /// Write the messages, settings and users of a running cluster to one file.
+    Backup(crate::backup::create::Backup),
     /// Export, import or verify a broker's store.
     Store(store::StoreCommand),
     /// Measure the throughput and latency of a Skylark or Apache RocketMQ cluster.
@@ -92,6 +94,7 @@ impl Command {
             Self::User(command) => Box::pin(command.run()),
             Self::Apply(command) => Box::pin(command.run()),
             Self::Admin(command) => Box::pin(command.run()),
+            Self::Backup(command) => Box::pin(command.run()),
             Self::Store(command) => Box::pin(command.run()),
             Self::Bench(command) => Box::pin(command.run()),
         }

@@ -109,7 +109,7 @@ impl StoreCommand {
 }
 
 /// Waits for a signal, then removes the incomplete archive and exits.
-async fn remove_on_signal(mut signal: ShutdownSignal, partial: PathBuf) {
+pub(crate) async fn remove_on_signal(mut signal: ShutdownSignal, partial: PathBuf) {
     signal.wait().await;
     let _ = fs::remove_file(partial);
     eprint_line!("skylark: the export was interrupted");
@@ -119,7 +119,7 @@ async fn remove_on_signal(mut signal: ShutdownSignal, partial: PathBuf) {
 static IS_IMPORT_CANCELED: AtomicBool = AtomicBool::new(false);
 
 /// Makes the import's next read fail after a signal, so that the import removes its staging directory.
-async fn cancel_import_on_signal(mut signal: ShutdownSignal) {
+pub(crate) async fn cancel_import_on_signal(mut signal: ShutdownSignal) {
     signal.wait().await;
     IS_IMPORT_CANCELED.store(true, Ordering::Relaxed);
     eprint_line!("stopping the import; press Ctrl-C again to exit without removing its files");
@@ -128,9 +128,9 @@ async fn cancel_import_on_signal(mut signal: ShutdownSignal) {
     }
 }
 
-struct CancelableFile(File);
+pub(crate) struct Cancelable<R>(pub(crate) R);
 
-impl io::Read for CancelableFile {
+impl<R: io::Read> io::Read for Cancelable<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if IS_IMPORT_CANCELED.load(Ordering::Relaxed) {
             return Err(io::Error::other("the import was interrupted"));
@@ -140,18 +140,25 @@ impl io::Read for CancelableFile {
 }
 
 /// Returns the name that an archive has until it is complete.
-fn partial_path(path: &Path) -> PathBuf {
+pub(crate) fn partial_path(path: &Path) -> PathBuf {
     path.with_added_extension("part")
 }
 
-/// Returns a callback that prints progress to stderr once per second, starting after the first second.
-fn progress_reporter() -> impl FnMut(&str, u64, u64) {
+/// Returns a function that returns `true` once per second, starting after the first second.
+pub(crate) fn each_second() -> impl FnMut() -> bool {
     let started = Instant::now();
-    let mut last_report = 0;
-    move |phase, done, total| {
+    let mut last = 0;
+    move || {
         let seconds = started.elapsed().as_secs();
-        if seconds > last_report {
-            last_report = seconds;
+        std::mem::replace(&mut last, seconds) < seconds
+    }
+}
+
+/// Returns a callback that prints progress to stderr.
+pub(crate) fn progress_reporter() -> impl FnMut(&str, u64, u64) {
+    let mut is_due = each_second();
+    move |phase, done, total| {
+        if is_due() {
             eprint_line!("{phase}: {} of {} MiB of the commit log", done >> 20, total >> 20);
         }
     }
@@ -231,7 +238,7 @@ fn open_for_export(
 }
 
 fn import_from(dir: &Path, delay: DelayLevelArg, path: &Path, guard: DiskGuard) -> Result<(), CommandError> {
-    let mut file = File::open(path).map(CancelableFile).map_err(|error| match error.kind() {
+    let mut file = File::open(path).map(Cancelable).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => CommandError::Usage(format!("file not found: {}", path.display())),
         _ => CommandError::Failed(format!("cannot read {}: {error}", path.display())),
     })?;

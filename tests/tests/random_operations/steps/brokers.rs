@@ -169,12 +169,21 @@ impl Trial {
 
     fn start_stale(&mut self, id: usize) {
         let start = self.load.ledger().sent_count();
-        self.run(&format!("store export --online --dir n{id} backup-{start}"));
+        let is_export = self.random.one_in(2);
+        if is_export {
+            self.run(&format!("store export --online --dir n{id} backup-{start}"));
+        } else {
+            self.insist(&format!("backup backup-{start}"));
+        }
         self.check_messages();
         self.destroy(&self.servers.nodes[id].broker.clone(), start, true);
         self.shell(&format!("mv n{id} replaced-{start}"));
-        self.run(&format!("store import --dir n{id} backup-{start}"));
-        if self.features.users {
+        if is_export {
+            self.run(&format!("store import --dir n{id} backup-{start}"));
+        } else {
+            self.run(&format!("restore backup-{start} --config n{id}.conf --dir n{id}"));
+        }
+        if is_export && self.features.users {
             self.shell(&format!("install -m 600 replaced-{start}/config/users.json n{id}/config/users.json"));
         }
         self.servers.start_once_with(id, &["--take-over", "true"]);

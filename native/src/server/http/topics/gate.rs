@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use hyper::HeaderMap;
+use hyper::header::{AUTHORIZATION, HeaderValue};
 use skylark_core::auth::{AccessControl, Principal, Token};
 use skylark_core::time::Unix;
 use skylark_core::wire::reason::Reason;
@@ -34,6 +35,17 @@ impl Gate<'_> {
         let Some(access) = self.router.acl.access().filter(|_| !is_local) else { return Ok(()) };
         let caller = self.authenticate(headers).await?;
         caller.permit(Some(&access), || Clock::default().now().wall, &Request::BrokerInfo)
+    }
+
+    /// Checks that the sender may read all messages and users.
+    pub(in crate::server::http) async fn permit_backup(&self, headers: &HeaderMap) -> Result<(), ApiError> {
+        let access = self.router.acl.access();
+        // Without users, a broker ignores credentials.
+        let is_ignored = |value: &HeaderValue| access.is_none() && value.as_bytes().starts_with(b"Basic ");
+        let none = HeaderMap::new();
+        let headers = if headers.get(AUTHORIZATION).is_some_and(is_ignored) { &none } else { headers };
+        let Caller { principal, .. } = self.authenticate(headers).await?;
+        Ok(access.map_or(Ok(()), |access| access.permit_super_user(&principal, self.peer.addrs().peer.ip()))?)
     }
 
     fn sign_in(&self) -> SignIn {

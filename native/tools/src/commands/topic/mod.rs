@@ -41,7 +41,7 @@ enum TopicCommand {
     /// List a topic's lite topics, or describe one of them.
     #[command(after_help = "Examples:\n  skylark topic lite inbox --prefix al\n  skylark topic lite inbox alice")]
     Lite(lite::Lite),
-    /// Change the given settings of a topic and keep the others. Asks before it removes read queues.
+    /// Change the given settings of a topic and keep the others. Asks before it makes messages unreadable.
     #[command(
         after_help = "Examples:\n  skylark topic update orders --queues 16\n  skylark topic update orders --perm r --broker broker-a"
     )]
