@@ -227,6 +227,23 @@ fn stored_ids_and_members_take_precedence_over_the_list() {
 }
 
 #[test]
+fn emptied_host_does_not_reset_the_settings_of_the_cluster() {
+    let hosts = Hosts::new("");
+    let (mut servers, operator) = hosts.start(["123"; 3]);
+    let settings = [("fileReservedTime", "24"), ("autoCreateTopicEnable", "false"), ("flushDiskType", "ASYNC_FLUSH")];
+    for (key, value) in settings {
+        operator.run(&format!("config set {key}={value}"));
+    }
+    assert!(servers.remove(0).stop().success());
+    fs::remove_dir_all(hosts.store(1)).expect("empty the store");
+    let _emptied = Server::run(&hosts.dir, &mut hosts.up(1, "123"));
+    wait_until_healthy(&operator);
+    for (key, value) in settings {
+        assert_eq!(operator.run(&format!("config describe {key} --json")).json()["settings"][0]["value"], value);
+    }
+}
+
+#[test]
 fn mistakes_at_the_first_start_are_named_and_change_no_store() {
     let hosts = Hosts::new("mappedFileSizeCommitLog=1M\n");
     hosts.run_single(1, &["one"]);

@@ -43,9 +43,8 @@ fn overruled(set: &ReplicaSet) -> Vec<Problem> {
                 "broker {} at {address} is configured with {setting}, but uses the cluster's {value}",
                 set.name
             );
-            let remedy = format!(
-                "remove it from that configuration, or to change the cluster's value, run: skylark config set {setting}"
-            );
+            // The file's value may be the shorter retention, so the remedy does not offer to adopt it.
+            let remedy = "remove it from that configuration";
             warnings.push(Problem::degraded("setting-overruled", address, message, remedy).into_warning());
         }
     }

@@ -68,7 +68,9 @@ struct Follower {
     /// The version of the broker's copy at its last exchange, which is 0 without rows.
     version: i64,
     offers: Vec<(String, String)>,
-    can_offer: bool,
+    values: Vec<(String, String)>,
+    /// Whether the broker was registered at its last exchange.
+    was_registered: bool,
     /// The broker's report, with its serial number on this NameServer and the size of its message.
     report: Option<(u64, usize, Report)>,
     /// If the broker is the owner, the serial number of the last report that it has received.
@@ -263,12 +265,16 @@ impl NameServer {
         }
         let follower = self.catalogs.followers.entry(conn).or_default();
         follower.version = request.stamp.version;
-        follower.can_offer = request.can_offer;
-        request.offers.retain(|(key, value)| is_shared(key) && value.len() <= MAX_OFFER_BYTES);
-        request.offers.truncate(SHARED_SETTINGS.len());
+        for values in [&mut request.offers, &mut request.values] {
+            values.retain(|(key, value)| is_shared(key) && value.len() <= MAX_OFFER_BYTES);
+            values.truncate(SHARED_SETTINGS.len());
+        }
+        follower.values.clone_from(&request.values);
         let has_new_offers = core::mem::replace(&mut follower.offers, request.offers.clone()) != request.offers;
         let is_first = core::mem::replace(&mut follower.cluster, cluster.clone()).is_empty();
-        if is_first || has_new_offers {
+        let has_registered = !follower.was_registered && self.live.values().any(|live| live.conn == conn);
+        follower.was_registered |= has_registered;
+        if is_first || has_registered || has_new_offers {
             // A broker may be waiting to create the catalog until all others support one. The owner needs the offers.
             self.catalogs.announce(cluster, |_| true);
         }
@@ -299,8 +305,7 @@ impl NameServer {
             if request.is_owner {
                 let followers = self.catalogs.followers.values().filter(|follower| follower.cluster == *cluster);
                 response.offers = followers.flat_map(|follower| follower.offers.clone()).collect();
-                response.has_all_offers =
-                    response.registered.as_ref().is_some_and(|it| self.has_all_offers(cluster, it));
+                response.values = response.registered.as_ref().map_or_default(|names| self.all_values(cluster, names));
             }
             self.record_store(conn, &request);
             self.record_lockouts(&request);
@@ -377,13 +382,21 @@ impl NameServer {
         brokers.map(|live| follows(&live.conn).then(|| live.identity.name.clone())).collect()
     }
 
-    /// Returns whether no member or replica is missing from the `registered` ones, and none of them runs Skylark 0.2.
-    fn has_all_offers(&self, cluster: &str, registered: &[String]) -> bool {
-        let mut followers = self.catalogs.followers.values().filter(|follower| follower.cluster == cluster);
+    /// Returns each distinct value of the shared settings. Returns none if a node is missing from the `registered` ones, or
+    /// runs Skylark 0.2.
+    fn all_values(&self, cluster: &str, registered: &[String]) -> Vec<(String, String)> {
+        let followers = || self.catalogs.followers.values().filter(|follower| follower.cluster == cluster);
         let mut members = self.catalog(cluster).into_iter().flat_map(Catalog::brokers);
-        followers.all(|follower| follower.can_offer)
+        let is_complete = followers().all(|follower| !follower.values.is_empty())
             && members.all(|member| registered.iter().any(|name| name == member))
-            && self.departed.names(cluster).next().is_none()
+            && self.departed.names(cluster).next().is_none();
+        let mut values = Vec::new();
+        for value in followers().filter(|_| is_complete).flat_map(|follower| &follower.values) {
+            if !values.contains(value) {
+                values.push(value.clone());
+            }
+        }
+        values
     }
 
     /// Stores the sender's report. If the sender is the owner, returns the next report that it has not received.

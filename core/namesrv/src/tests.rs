@@ -585,19 +585,20 @@ fn store_under_a_new_name_waits_until_a_silent_master_has_expired() {
 }
 
 #[test]
-fn offers_are_complete_only_if_every_node_runs_and_can_offer() {
+fn owner_gets_the_shared_values_only_if_every_node_has_sent_them() {
     use skylark_core::wire::body::catalog::{ACTIVE, Kind, Row, SyncRequest, SyncResponse};
     use skylark_core::wire::request::CatalogRequest;
 
-    let exchange = |namesrv: &mut NameServer, conn, can_offer| {
+    let exchange = |namesrv: &mut NameServer, conn, is_upgraded: bool| {
         let row = |name| Arc::new(Row { version: 1, definition: Some(ACTIVE.into()), ..Row::new(Kind::Broker, name) });
         let rows = vec![row("a"), row("b")];
         let is_owner = conn == 1;
-        let mut request = SyncRequest { cluster: "C".into(), rows, is_owner, can_offer, ..SyncRequest::default() };
+        let values = Vec::from_iter(is_upgraded.then(|| ("fileReservedTime".into(), format!("{conn}"))));
+        let mut request = SyncRequest { cluster: "C".into(), rows, is_owner, values, ..SyncRequest::default() };
         request.stamp.head.id = "1".into();
         let sync = Request::Catalog(CatalogRequest::Sync { sealed_by: None, body: Body(&request.encode()) });
         let Reply::Body(body) = call_namesrv(namesrv, conn, &sync) else { panic!("the exchange was refused") };
-        SyncResponse::decode(&body).expect("a response").has_all_offers
+        !SyncResponse::decode(&body).expect("a response").values.is_empty()
     };
     let namesrv = &mut NameServer::new(NamesrvConfig { warm_up_ms: 0, ..NamesrvConfig::default() }, NOW);
     let register_slave = |namesrv: &mut NameServer, conn| {

@@ -254,8 +254,8 @@ objects! {
         members: Vec<String> = "members",
         /// The broker's own values of the shared settings, until the cluster's are at least as safe.
         offers: Vec<(String, String)> = "offers",
-        /// False for Skylark 0.2, which applies the cluster's values without offering its own.
-        can_offer: bool = "canOffer",
+        /// The broker's current values of the shared settings. Skylark 0.2 sends none.
+        values: Vec<(String, String)> = "values",
     }
 
     /// The response to `SYNC_CATALOG`.
@@ -278,8 +278,8 @@ objects! {
         claim: Option<Head> = "claim",
         /// The offers of all brokers, for the owner.
         offers: Vec<(String, String)> = "offers",
-        /// Whether every node that the NameServer knows is running and has had its chance to offer.
-        has_all_offers: bool = "hasAllOffers",
+        /// The values of all nodes, for the owner. Empty unless every node that the NameServer knows has sent its own.
+        values: Vec<(String, String)> = "values",
         /// The latest mark of the requesting broker's name.
         store: Option<StoreMark> = "store",
         /// The store ID of each broker name that has a registered master. It is empty if that master has sent no mark.

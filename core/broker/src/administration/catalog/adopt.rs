@@ -26,7 +26,6 @@ const PROVISIONAL_MS: i64 = 3_600_000;
 impl<S: Store> Broker<S> {
     /// Records the response of a NameServer that has no catalog.
     pub(super) fn on_catalog_missing(&mut self, at: usize, response: SyncResponse) {
-        self.catalog.has_preceded_catalog = true;
         let link = &mut self.catalog.links[at];
         link.is_settled = true;
         link.claim = response.claim;

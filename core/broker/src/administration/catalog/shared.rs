@@ -1,7 +1,7 @@
 //! Keeps one value per cluster of each shared setting, and one retention per topic (CAT-8).
 //!
-//! The brokers that a cluster had before these values offer their own, and the safest one prevails. After that, only a
-//! request changes a value, and it does so for the whole cluster.
+//! The first value is the safest among all nodes. A node with data that missed this step offers its own value later, and the
+//! safer one prevails. Otherwise, only a request changes a value, and it does so for the whole cluster.
 
 use skylark_core::config::shared::{SHARED_SETTINGS, prevailing};
 use skylark_core::config::{BrokerConfig, SETTINGS};
@@ -20,7 +20,7 @@ impl<S: Store> Broker<S> {
         // A broker that ran Skylark 0.2 is listed without the values that it could not apply.
         let rows = SHARED_SETTINGS.into_iter().filter_map(|key| self.tables.catalog.get(Kind::Setting, key));
         let mut defined = rows.filter(|row| row.definition.is_some());
-        self.catalog.has_preceded_catalog |= defined.any(|row| row.value(&self.config.name).is_none());
+        self.catalog.lacks_shared_value = defined.any(|row| row.value(&self.config.name).is_none());
         self.catalog.offers = SHARED_SETTINGS.map(|key| (key.into(), String::new())).into();
         self.update_offers();
         self.catalog.offers.retain(|(_, value)| !value.is_empty());
@@ -42,34 +42,40 @@ impl<S: Store> Broker<S> {
         reported.iter().any(|(_, value)| Some(value) == row.definition.as_ref())
     }
 
-    /// Drops the offers that the cluster's values have caught up with.
-    pub(super) fn drop_settled_offers(&mut self) {
+    /// Drops the offers that the cluster's values have caught up with. `is_current` means that a NameServer has the same copy.
+    pub(super) fn drop_settled_offers(&mut self, is_current: bool) {
         let catalog = &self.tables.catalog;
         let is_founder = self.catalog.is_founder();
         self.catalog.offers.retain(|(key, offer)| {
-            let row = catalog.get(Kind::Setting, key).filter(|row| row.value(&self.config.name).is_some());
-            let Some(value) = row.and_then(|row| row.definition.as_ref()) else {
-                return true;
-            };
-            is_founder && prevailing(key, [&**offer, &*value.0].into_iter()) != Some(&value.0)
+            let row = catalog.get(Kind::Setting, key);
+            // This node is in time for the first value. If a command sets that, no offer may undo it.
+            let Some(value) = row.and_then(|row| row.definition.as_ref()) else { return !is_current };
+            row.is_some_and(|row| row.value(&self.config.name).is_none())
+                || is_founder && prevailing(key, [&**offer, &*value.0].into_iter()) != Some(&value.0)
         });
     }
 
-    /// Gives each shared setting the value that prevails among its row and the offers. Runs on the owner.
-    pub(super) fn settle_shared_settings(&mut self, SyncResponse { offers, has_all_offers, .. }: &SyncResponse) {
+    pub(super) fn shared_values(&self) -> Vec<(String, String)> {
+        SHARED_SETTINGS.map(|key| (key.into(), setting_text(&self.config, key))).into()
+    }
+
+    /// Gives each shared setting the value that prevails among its row and the nodes. Runs on the owner.
+    pub(super) fn settle_shared_settings(&mut self, response: &SyncResponse) {
         for key in SHARED_SETTINGS {
             let mut draft = self.tables.catalog.draft(Kind::Setting, key);
-            // A node of Skylark 0.2 would apply the first value at once, and delete messages that its own value keeps.
-            if draft.definition.is_none() && !has_all_offers {
+            let is_first = draft.definition.is_none();
+            // The first value needs all nodes, because one of Skylark 0.2 would apply a shorter retention at once.
+            let offers = if is_first { &response.values } else { &response.offers };
+            let offered = offers.iter().filter(|(name, _)| name == key).map(|(_, value)| &**value);
+            let has_offers = offered.clone().next().is_some();
+            if is_first && !has_offers {
                 continue;
             }
-            let own = draft.definition.is_none().then(|| setting_text(&self.config, key));
             let known: Vec<Text> = draft.variants().filter_map(|value| value.clone()).collect();
-            let offered = offers.iter().filter(|(name, _)| name == key).map(|(_, value)| &**value);
-            let fills_gap = offered.clone().next().is_some() && draft.values.values().any(Option::is_none);
-            let values = known.iter().map(|value| &*value.0).chain(offered).chain(own.as_deref());
+            let fills_gap = has_offers && draft.values.values().any(Option::is_none);
+            let values = known.iter().map(|value| &*value.0).chain(offered);
             let Some(value) = prevailing(key, values).map(Text::from) else { continue };
-            if own.is_some() || fills_gap || known.iter().any(|known| *known != value) {
+            if is_first || fills_gap || known.iter().any(|known| *known != value) {
                 draft.set_all(Some(&value));
                 self.write_or_log(draft);
             }

@@ -82,7 +82,7 @@ impl<S: Store> Broker<S> {
             initial_user: self.replaced_initial_user().filter(|_| with_users),
             claim: self.catalog.adoption.as_ref().and_then(|adoption| adoption.claim.clone()),
             offers: if self.catalog.is_founder() { self.catalog.offers.clone() } else { Vec::new() },
-            can_offer: true,
+            values: self.shared_values(),
             ..SyncRequest::default()
         };
         let link = &mut self.catalog.links[at];
@@ -168,7 +168,7 @@ impl<S: Store> Broker<S> {
         {
             self.catalog_context().mark_catalog_changed(None);
         }
-        self.drop_settled_offers();
+        self.drop_settled_offers(response.stamp == self.tables.catalog.stamp(self.config.shares_users()));
         if let Some(registered) = response.registered.as_ref().filter(|_| self.local().is_current_master()) {
             self.follow_rename(registered);
         }

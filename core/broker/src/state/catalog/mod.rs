@@ -58,8 +58,8 @@ pub struct CatalogState {
     pub adoption: Option<Adoption>,
     /// Whether the broker had no topics at startup.
     pub started_empty: bool,
-    /// Whether a NameServer has had no catalog for this broker, which has none either.
-    pub has_preceded_catalog: bool,
+    /// Whether the copy lists this broker without the cluster's value of a shared setting.
+    pub lacks_shared_value: bool,
     /// This broker's values of the shared settings from before it followed the cluster's.
     pub offers: Vec<(String, String)>,
     /// The values of shared settings that this broker has reported since their rows last changed.
@@ -96,7 +96,7 @@ impl CatalogState {
 
     /// Returns whether the broker is not a new member of an existing cluster. Only then do its `offers` count.
     pub fn is_founder(&self) -> bool {
-        !self.started_empty || self.has_preceded_catalog
+        !self.started_empty || self.lacks_shared_value
     }
 
     pub fn deadline(&self) -> Option<Instant> {
