@@ -47,7 +47,7 @@ fn guide_restores_three_lost_hosts_with_their_messages_offsets_settings_and_user
         "user create app --password app-secret",
         "user grant app --resource 'Cluster:*' --actions all",
         "user grant app --topic orders --actions pub",
-        "config set fileReservedTime=2000",
+        "config set fileReservedTime=24 autoCreateTopicEnable=false",
         "produce orders apple",
         "consume orders --group billing --count 1",
     ] {
@@ -62,6 +62,13 @@ fn guide_restores_three_lost_hosts_with_their_messages_offsets_settings_and_user
     let file = cluster.dir.join("monday.backup");
     assert_eq!(file.metadata().expect("the backup").permissions().mode() & 0o077, 0);
     assert_outcome(&cluster.try_run("backup monday.backup"), 2, "already exists");
+    assert_outcome(&cluster.try_run("store import monday.backup --dir copy"), 1, "use `skylark restore`");
+    assert_outcome(&cluster.try_run("backup other --secret-key wrong"), 1, "needs a super user");
+    fs::write(cluster.dir.join("busy.part"), "data").expect("write the file");
+    let busy = fs::File::open(cluster.dir.join("busy.part")).expect("open the file");
+    busy.lock().expect("lock the file");
+    assert_outcome(&cluster.try_run("backup busy"), 1, "another backup is writing");
+    assert_eq!(cluster.read("busy.part"), "data");
 
     servers.into_iter().for_each(Server::kill);
     (1..=3).for_each(|host| fs::remove_dir_all(cluster.store(host)).expect("empty the store"));
@@ -72,10 +79,12 @@ fn guide_restores_three_lost_hosts_with_their_messages_offsets_settings_and_user
     assert_outcome(&restored, 0, "and the users of broker-a");
 
     let _servers = cluster.start(&binary());
-    assert!(cluster.run("config describe fileReservedTime").stdout.contains("2000"));
     cluster.run(&format!("produce orders pear {as_app}"));
     let next = |flags: &str| cluster.run(&format!("consume orders {flags} --count 1 --json")).json()["body"].clone();
     assert_eq!([next("--from earliest"), next("--group billing")], ["apple", "pear"]);
+    // The empty nodes have the default values, which are the safer ones.
+    let settings = cluster.run("config describe fileReservedTime autoCreateTopicEnable --json").json();
+    assert_eq!([0, 1].map(|at| settings["settings"][at]["value"].clone()), ["false", "24"]);
 }
 
 #[test]

@@ -3,15 +3,15 @@
 //! Invariant: a broker's part is current. That broker was the master of its name, in one Raft term, both before its export
 //! started and afterward.
 
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use skylark_admin::Invocation;
 use skylark_admin::diagnosis::diagnose;
 use skylark_admin::diagnosis::replication::RaftGroup;
 use skylark_admin::diagnosis::survey::{self, ReplicaSet};
+use skylark_admin::{CommandError as AdminError, Invocation};
 use skylark_core::settings::format_size;
 use skylark_file_store::archive::sync_parent_dir;
 use skylark_file_store::disk_limit::DiskGuard;
@@ -25,6 +25,9 @@ use crate::commands::status::probe::DEFAULT_TIMEOUT;
 use crate::commands::store::{each_second, partial_path, remove_on_signal};
 use crate::shutdown::ShutdownSignal;
 use crate::terminal::{CommandError, escape, print_line};
+
+/// The number of the cluster's problems that an error names.
+const MAX_CAUSES: usize = 3;
 
 /// Options for `skylark backup`.
 #[derive(Debug, Args)]
@@ -82,10 +85,13 @@ impl Backup {
         let job = Job { sources: find_sources(&cmd).await?, cmd, client };
         let names = job.sources.iter().map(|source| &*source.broker.name).collect::<Vec<_>>().join(", ");
         let warnings = if let Some(path) = path {
+            let file = create_partial(path)?;
             tokio::spawn(remove_on_signal(ShutdownSignal::install()?, partial_path(path)));
             let guard = if self.force { DiskGuard::default() } else { DiskGuard::for_file(path) };
-            let warnings =
-                job.write_file(path, guard).await.inspect_err(|_| drop(fs::remove_file(partial_path(path))))?;
+            let warnings = job
+                .write_file(path, GuardedFile { file, guard, len: 0 })
+                .await
+                .inspect_err(|_| drop(fs::remove_file(partial_path(path))))?;
             let size = format_size(path.metadata()?.len());
             print_line(&escape::line(&format!("Backed up {names} to {} ({size}).", path.display())));
             warnings
@@ -109,14 +115,34 @@ impl Backup {
     }
 }
 
+/// Opens the file that becomes `path` once it is complete. Reuses the file of a killed command.
+fn create_partial(path: &Path) -> Result<File, CommandError> {
+    let failed = |error| CommandError::Failed(format!("cannot write {}: {error}", path.display()));
+    let file = File::options().create(true).append(true).open(partial_path(path)).map_err(failed)?;
+    if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) || path.exists() {
+        return Err(failed(io::Error::other("another backup is writing it; choose another name")));
+    }
+    file.set_len(0).map(|()| file).map_err(failed)
+}
+
 /// Returns the master of every broker name that the cluster knows. Fails if one is missing.
 async fn find_sources(cmd: &Invocation) -> Result<Vec<Source>, CommandError> {
     let survey = survey::collect(cmd, &[]).await;
     let sources: Option<Vec<_>> = survey.sets.iter().map(Source::of).collect();
     sources.filter(|sources| !sources.is_empty() && survey.missing_brokers().is_empty()).ok_or_else(|| {
         let problems = diagnose(&survey).problems;
-        let cause = problems.first().map_or_default(|problem| format!(": {}; {}", problem.message, problem.remedy));
-        CommandError::Failed(escape::line(&format!("a backup needs the master or leader of every broker{cause}")))
+        let is_denied = survey.namesrvs.iter().any(|it| it.brokers.as_ref().is_err_and(AdminError::is_denial))
+            || survey
+                .sets
+                .iter()
+                .flat_map(|set| &set.brokers)
+                .any(|it| it.details.as_ref().is_err_and(AdminError::is_denial));
+        let need = if is_denied { "a super user" } else { "the master or leader of every broker" };
+        let causes: Vec<_> = problems.iter().take(MAX_CAUSES).map(|problem| &*problem.message).collect();
+        CommandError::Failed(escape::line(&format!(
+            "a backup needs {need}: {}; see `skylark status`",
+            causes.join("; ")
+        )))
     })
 }
 
@@ -127,10 +153,9 @@ struct Job {
 }
 
 impl Job {
-    async fn write_file(&self, path: &Path, guard: DiskGuard) -> Result<Vec<String>, CommandError> {
+    async fn write_file(&self, path: &Path, mut out: GuardedFile) -> Result<Vec<String>, CommandError> {
         let partial = partial_path(path);
         let failed = |error| CommandError::Failed(format!("cannot write {}: {error}", path.display()));
-        let mut out = GuardedFile { file: File::create(&partial).map_err(failed)?, guard, len: 0 };
         let warnings = self.write(&mut out).await?;
         out.file.sync_all().and_then(|()| fs::rename(&partial, path)).map_err(failed)?;
         sync_parent_dir(path).map_err(failed)?;

@@ -13,6 +13,7 @@ use skylark_file_store::archive::{Exported, Imported, TransferError, export, exp
 use skylark_file_store::disk_limit::DiskGuard;
 use skylark_file_store::verify::{VerifyReport, verify};
 use skylark_file_store::{self as store, OpenError, OsFileSystem};
+use skylark_store::archive::ArchiveError;
 
 use crate::args::paths;
 use crate::shutdown::{ShutdownSignal, wait_for_forced_stop};
@@ -249,6 +250,10 @@ fn import_from(dir: &Path, delay: DelayLevelArg, path: &Path, guard: DiskGuard) 
     let levels = delay.message_delay_level.unwrap_or_default();
     let Imported { messages, log, warnings, broker_name, had_users } =
         import(dir, &mut file, levels, guard, progress_reporter()).map_err(|error| match error {
+            TransferError::Archive(error @ ArchiveError::NotAnArchive) => CommandError::Failed(format!(
+                "{} {error}. For a file of `skylark backup`, use `skylark restore`",
+                path.display()
+            )),
             TransferError::Archive(error) => CommandError::Failed(format!("{} {error}", path.display())),
             other => other.into(),
         })?;
