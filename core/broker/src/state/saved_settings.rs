@@ -4,7 +4,7 @@
 //! setting keeps the cluster's value even then, unless the cluster has no other node.
 
 use skylark_core::catalog::{HAS_CATALOG, is_retirement};
-use skylark_core::config::shared::{RETENTION, SHARED_SETTINGS, is_shared};
+use skylark_core::config::shared::{FLUSH_MODE, RETENTION, SHARED_SETTINGS, is_shared};
 use skylark_core::config::{BrokerConfig, Role, SETTINGS};
 use skylark_core::prelude::*;
 use skylark_core::retention::{Grace, RetentionPolicy};
@@ -46,8 +46,21 @@ impl RuntimeSettings {
         let mut edited_retention = None;
         config.retention.grace =
             table.grace.as_ref().map(|it| Grace { hours: it.hours as u32, keeps_owed: it.keeps_owed });
-        for change in table.settings.iter_mut().filter(|change| change.is_in_force()) {
+        // Skylark 0.2 cannot give the flush mode a value, so a later release has run this cluster.
+        let has_shared_values =
+            has_catalog && saved.catalog.rows.iter().any(|row| row.kind == Kind::Setting && row.name == FLUSH_MODE);
+        for change in &mut table.settings {
             let Some(setting) = live_setting(&change.key) else { continue };
+            if !change.is_in_force() {
+                if !has_shared_values || !is_shared(setting.key) || is_sole_node(saved, &startup) {
+                    continue;
+                }
+                // Skylark 0.2 has set the cluster's value aside during a rollback.
+                edited_retention =
+                    edited_retention.or_else(|| (setting.key == RETENTION).then(|| config.retention.clone()));
+                change.configured = (setting.get)(&startup);
+                is_changed = true;
+            }
             let is_valid = (setting.set)(config, &change.value).is_ok();
             let configured = (setting.get)(&startup);
             // The text of an unset retention has two forms. A value that equals it came from the configuration.
@@ -71,6 +84,14 @@ impl RuntimeSettings {
         let mut settings = Self { table, startup };
         edited_retention.inspect(|before| settings.start_grace(config, before, now));
         (settings, is_changed)
+    }
+
+    /// Returns the text that records the configuration beside a new `value`. Skylark 0.2 keeps the value in force after a
+    /// rollback only if it finds its own form of that text.
+    pub fn configured(&self, setting: &Setting<BrokerConfig>, value: &str) -> String {
+        let current = (setting.get)(&self.startup);
+        let former = configured_text(setting, &self.startup);
+        if value == current || value == former { current } else { former }
     }
 
     /// Gives the retention `before` a day of grace if `config` has a shorter one. Otherwise ends the grace.
@@ -143,8 +164,27 @@ pub fn live_setting(key: &str) -> Option<&'static Setting<BrokerConfig>> {
 #[cfg(all(test, feature = "raft"))]
 mod tests {
     use skylark_core::wire::body::RaftMeta;
+    use skylark_core::wire::body::catalog::Row;
 
     use super::*;
+
+    #[test]
+    fn value_of_the_cluster_returns_after_a_rollback() {
+        for (row, expected) in [(FLUSH_MODE, Some(720)), (RETENTION, None)] {
+            let mut saved = SavedTables::default();
+            saved.catalog.head.id = "1".into();
+            let rows = [(Kind::Broker, "a"), (Kind::Broker, "b"), (Kind::Setting, row)];
+            saved.catalog.rows = rows.map(|(kind, name)| Row::new(kind, name).into()).into();
+            let set_aside =
+                SettingOverride { key: RETENTION.into(), value: "720".into(), ..SettingOverride::default() };
+            saved.settings.settings.push(set_aside);
+            let mut config = BrokerConfig { follows_catalog: true, ..BrokerConfig::default() };
+            let (settings, _) = RuntimeSettings::restore(&mut saved, &mut config, Unix(0));
+            assert_eq!(config.retention.reserved_hours, expected, "{row}");
+            let retention = live_setting(RETENTION).unwrap();
+            assert_eq!(["720", "72"].map(|value| settings.configured(retention, value)), ["72", "default"]);
+        }
+    }
 
     #[test]
     fn settings_in_the_raft_state_are_imported_and_then_cleared() {

@@ -66,7 +66,7 @@ impl<S: Store> Broker<S> {
     /// Applies and stores a change, unless the broker already has it or a later one. Returns the key if the value changed.
     pub(crate) fn apply_setting(&mut self, key: String, value: &str, version: u64) -> Option<&'static str> {
         let setting = live_setting(&key)?;
-        let configured = (setting.get)(&self.settings.startup);
+        let configured = self.settings.configured(setting, value);
         if !self.settings.table.insert(SettingOverride { key, value: value.into(), version, configured }) {
             return None;
         }
