@@ -112,7 +112,15 @@ export class Api {
     return (await this.receive(query))[0];
   }
 
-  /** Asserts that a long poll ends without a job. Earlier requests reach the broker meanwhile. */
+  /**
+   * Waits until the broker holds the case's first poll, which creates the group. The response to a later request does not
+   * show that, because a busy server can serve an open connection long before it accepts a new one.
+   */
+  async waitForFirstPoll() {
+    await waitFor(`the group ${this.topic}`, () => this.server.operator.describeGroup(this.topic).catch(() => false));
+  }
+
+  /** Asserts that a long poll ends without a job. */
   async assertEmpty(waitMs = 200) {
     const [jobs] = await Promise.all([this.receive(`waitMs=${waitMs}`), this.server.advance?.(waitMs + 1000)]);
     assert.deepEqual(jobs, []);

@@ -29,7 +29,7 @@ export const JOB_CASES = [
     name: "a send wakes a long poll, and the job has the fields of a stream's message",
     async run(api) {
       const polling = api.receive();
-      await api.assertEmpty();
+      await api.waitForFirstPoll();
       const { broker } = await api.send("job", "tag=t&key=k&property.p=1");
       const [{ receipt, ...job }] = await polling;
       const { data } = await (await api.stream(`${api.topic}?from=first`))();
@@ -42,7 +42,7 @@ export const JOB_CASES = [
     async run(api) {
       const controller = new AbortController();
       const polling = receive(api.client(), api.topic, { group: api.topic, signal: controller.signal });
-      await api.assertEmpty();
+      await api.waitForFirstPoll();
       controller.abort();
       await assert.rejects(polling, { name: "AbortError" });
       await api.assertEmpty();

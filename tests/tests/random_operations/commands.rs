@@ -151,8 +151,7 @@ impl Trial {
         }
         self.begin(mishap);
         for line in lines {
-            let prediction =
-                line.strip_suffix("--yes --json").filter(|_| is_undisturbed).map(|line| self.dry_run(line));
+            let prediction = (is_undisturbed && line.ends_with("--yes --json")).then(|| self.dry_run(&line));
             self.servers.log(&format!("skylark {line}"));
             let mut process = self.spawn(&format!("skylark {line}"));
             if let Mishap::Crashed(node, delay) = mishap {
@@ -230,7 +229,7 @@ impl Trial {
 
     /// Runs a dry run twice, which shows that the first has changed nothing.
     fn dry_run(&self, line: &str) -> Value {
-        let [first, second] = [(); 2].map(|()| self.query(&format!("{line} --dry-run --json")));
+        let [first, second] = [(); 2].map(|()| self.query(&format!("{line} --dry-run")));
         assert_eq!(first.code, 0, "rule 4: the dry run of `{line}` failed: {first:?}");
         compare(&first.json(), &second.json());
         first.json()
