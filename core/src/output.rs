@@ -69,6 +69,8 @@ pub enum ServerEvent {
     /// A client holds queue locks that others may need. In a browser, the driver calls `Broker::release_locks` if that
     /// client's page is gone. Other brokers do not emit this event.
     LocksWanted { holder: String },
+    /// An ordered group waits at a fence. The driver runs the checks from `Broker::take_fence_checks`.
+    FenceReached,
     /// A slave started to replicate this broker's log.
     SlaveJoined {
         /// The slave's address.

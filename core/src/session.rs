@@ -142,6 +142,17 @@ impl Session {
         self.verified = auth.authenticated;
     }
 
+    /// Lets `identify` accept the frames whose signature [`Self::authenticate`] has just refused.
+    pub fn reconsider_signatures(&mut self, buf: &[u8], identify: impl Fn(&Frame<'_>) -> Option<Principal>) {
+        let Some(auth) = self.auth.as_mut().filter(|auth| auth.token.is_none()) else { return };
+        for (index, result) in auth.principals.iter_mut().enumerate().filter(|(_, result)| result.is_err()) {
+            if let Some(principal) = self.frames.get(index, buf).and_then(|frame| identify(&frame)) {
+                *result = Ok(principal);
+                auth.authenticated = true;
+            }
+        }
+    }
+
     /// Returns the frames whose signature [`Self::authenticate`] has just refused.
     pub fn refused_signatures<'a>(&'a self, buf: &'a [u8]) -> impl Iterator<Item = (Frame<'a>, &'a Refusal)> {
         let results = self.auth.iter().filter(|auth| auth.token.is_none()).flat_map(|auth| &auth.principals);

@@ -3,13 +3,14 @@
 //! Invariant: only a changed attribute is validated. A stored value that this release does not accept does not prevent
 //! other changes to the topic. It has no effect, except that the broker keeps every message if it is a retention.
 
+use crate::catalog::HAS_CATALOG;
 use crate::prelude::*;
 use crate::sorted::sort;
 use crate::wire::body::placement::{
     KEYS_MOVING, LITE_SINCE, PAUSED, REPLACED_BROKERS, format_replaced, merge_replaced, parse_replaced,
 };
 use crate::wire::body::storage::{FOREVER_HOURS, PREVIOUS_RETENTION};
-use crate::wire::body::transfer::{ARRIVED_AT, is_transfer_attribute};
+use crate::wire::body::transfer::{ARRIVED_AT, FENCES, is_transfer_attribute};
 use crate::wire::codes::Code;
 use crate::wire::reply::Refusal;
 
@@ -174,6 +175,8 @@ pub struct TopicPolicy {
     pub keys_moving_until: i64,
     /// The value of [`ARRIVED_AT`], or 0.
     pub arrived_at: i64,
+    /// Whether the topic has [`FENCES`].
+    pub has_fences: bool,
 }
 
 impl TopicPolicy {
@@ -196,6 +199,7 @@ impl TopicPolicy {
             reserve_bytes: duration(RESERVE_BYTES, 1).map(i64::unsigned_abs),
             has_lite_since: get(LITE_SINCE).is_some(),
             arrived_at: duration(ARRIVED_AT, 1).unwrap_or(0),
+            has_fences: HAS_CATALOG && get(FENCES).is_some(),
             dedup: get(DEDUP) == Some("true"),
             keys_moving_until: match get(KEYS_MOVING) {
                 Some(PAUSED) => i64::MAX,
@@ -306,6 +310,7 @@ mod tests {
         let expected = TopicPolicy {
             keys_moving_until: 0,
             arrived_at: 0,
+            has_fences: false,
             message_type: Some(TopicType::Lite),
             lite_expiration_ms: Some(2_592_000_000),
             reserve_ms: Some(7_200_000),

@@ -16,6 +16,9 @@ test("a cluster grows and shrinks without losing or reordering messages", () =>
     await guide.follow(add);
     await clients.check(["java keyed", "npm keyed", "http keyed"], "broker-b");
 
+    await guide.run("ssh root@10.0.0.6 systemctl stop skylark && skylark peers replace mq 10.0.0.6 10.0.0.7 --dry-run");
+    await guide.run("ssh root@10.0.0.6 systemctl start skylark && skylark status --wait 2m");
+
     await guide.follow(drain);
     await clients.check();
     // Only the catalog's owner can create a user.

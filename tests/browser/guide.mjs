@@ -43,10 +43,10 @@ function hostCommands(dir, [, listenPort, raftPort]) {
   const variables = `SKYLARK_BROKER_IP1=$HOST SKYLARK_LISTEN_PORT=${listenPort} SKYLARK_HA_LISTEN_PORT=${raftPort}`;
   return {
     ssh: `export HOST=\${1#root@}; shift; cd "${dir}/$HOST" && exec "$@"`,
-    rsync: `to=${dir}/$(echo "\${4#root@}" | tr -d :); mkdir -p "$to" && cp -a "$3." "$to"`,
+    rsync: `to=${dir}/$(echo "\${4#root@}" | tr -d :); mkdir -p "$to" && cp -a "$3$(test -d "$3" && echo .)" "$to"`,
     systemctl: `stop() { kill -$1 $(cat pid) && while [ -e pid ]; do sleep 0.02; done; }
       start() {
-        (env -i ${variables} "${CONFINE}" ${execStart} & echo $! >pid; wait $!; echo "$HOST exited with $?"; rm pid) &
+        (env -i $(grep -s ^SKY etc/skylark/group.env) ${variables} "${CONFINE}" ${execStart} & echo $! >pid; wait $!; echo "$HOST exited with $?"; rm pid) &
         until [ -s pid ]; do sleep 0.02; done
       }
       case $1 in enable | start) start ;; stop) stop TERM ;; kill) stop KILL ;; restart) stop TERM && start ;; *) exit 1 ;; esac`,

@@ -59,4 +59,9 @@ test("three hosts lose no message through the loss and the replacement of each",
     // The new host must now count toward the majority.
     await ssh(1, "kill");
     await clients.check();
+
+    // Each acknowledged message is on both remaining hosts.
+    await ssh(4, "kill");
+    await guide.follow(page["Recover from the loss of two hosts"], (command) => command.replace("10.0.0.2", "10.0.0.4"));
+    await clients.check();
   }));

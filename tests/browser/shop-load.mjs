@@ -40,6 +40,8 @@ export class ShopLoad {
   #worker;
   #isMixed;
   #member;
+  #replay;
+  #tails = 0;
 
   /** An empty `caFile` disables TLS. `report` gets events whose `kind` is `acked`, `failed`, `received`, `gap` or `error`. */
   constructor(namesrvs, caFile, kinds, intervalMs, report) {
@@ -94,6 +96,29 @@ export class ShopLoad {
   stopMember() {
     this.#member?.kill();
     this.#member = undefined;
+  }
+
+  /** Reads the keyed topic from its start with an ordered group, and reports each message as `replayed`. */
+  startReplay() {
+    this.#replay = this.#npm.consumer(TOPICS.keyed, { group: "shop-replay", ordered: true, from: "first", gap() {} });
+    void this.#replay.run((message) => this.#report({ kind: "replayed", body: message.text() }));
+  }
+
+  async stopReplay() {
+    await this.#replay.close();
+    this.#report({ kind: "replay ended" });
+  }
+
+  /** Follows a topic from its end, and reports each message as `tail` with the number of this stream. */
+  openTail() {
+    const tail = this.#tails++;
+    const headers = {};
+    void this.#repeat(`tail ${tail}`, async () => {
+      for await (const { event = "message", id, data } of events(await this.#http(TOPICS.plain, headers))) {
+        if (event === "message" && data) this.#report({ kind: "tail", tail, body: JSON.parse(data).body });
+        if (id) headers["last-event-id"] = id;
+      }
+    });
   }
 
   #urls() {

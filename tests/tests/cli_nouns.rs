@@ -7,6 +7,7 @@ mod grpc;
 mod history;
 mod keys;
 mod lite;
+mod replay;
 mod retention;
 
 use std::io::Write as _;
@@ -329,7 +330,7 @@ fn check_users(cli: Cli<'_>) {
     cli.fails("user describe alice", 1, "user alice not found");
 }
 
-/// The permissions that docs/operate/security.md lists are enough. Uses the groups of `check_resend`.
+/// The permissions that docs/reference/permissions.md lists are enough. Uses the groups of `check_resend`.
 fn check_documented_permissions(cli: Cli<'_>) {
     cli.text("user create ops --password s3cret");
     let ops = Cli { user: Some(("ops", "s3cret")), ..cli };

@@ -73,8 +73,11 @@ fn guide_restores_three_lost_hosts_with_their_messages_offsets_settings_and_user
     servers.into_iter().for_each(Server::kill);
     (1..=3).for_each(|host| fs::remove_dir_all(cluster.store(host)).expect("empty the store"));
     assert_outcome(&cluster.try_run("restore monday.backup --dir store2"), 2, "innerClientAuthenticationCredentials");
-    let restore = guide_block("--dir /var/lib/skylark").replace("/etc/skylark", "mq/server");
-    let restored = shell(&cluster.dir, &restore.replace("/var/lib/skylark", "store2"));
+    // A mount point has `lost+found`, and a killed restore leaves its files.
+    for name in ["store2/lost+found", "store2/restore.staged.import/commitlog"] {
+        fs::create_dir_all(cluster.dir.join(name)).expect("create the directory");
+    }
+    let restored = cluster.try_run("restore monday.backup --config mq/server/broker.conf --dir store2");
     assert!(restored.stdout.starts_with("This backup of broker-a started "), "{restored:?}");
     assert_outcome(&restored, 0, "and the users of broker-a");
 

@@ -77,6 +77,7 @@ mod replicated_state;
 mod replication;
 mod retention;
 mod rolling_restart;
+mod routine;
 mod rust_client;
 mod scale;
 mod scenarios;

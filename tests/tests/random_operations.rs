@@ -1,6 +1,6 @@
 //! Runs random commands and mistakes of an operator against real servers, while Java, npm and HTTP clients use them.
 //!
-//! The test checks five rules against a model that it builds from the commands' results:
+//! The test checks seven rules against a model that it builds from the commands' results:
 //!
 //! 1. Every acknowledged message arrives, not early and in its key's order, and stays readable for its retention, unless a
 //!    step destroyed its last copy. `status` reports such a loss, and no other.
@@ -8,6 +8,8 @@
 //! 3. Otherwise, each printed command runs as printed, and the remedies lead back to healthy.
 //! 4. A dry run predicts the real run.
 //! 5. A planned operation fails no send of the npm client that has time left.
+//! 6. A replay gives each key's messages in order, and a reader gets nothing from before its start.
+//! 7. If `status` says healthy, each Raft group tolerates a failure, and no message is overdue.
 //!
 //! A seed determines the topology, the features and the steps, but not their timing.
 
@@ -32,7 +34,6 @@ use load::Load;
 use servers::Servers;
 
 const STEPS_PER_SEED: usize = 10;
-/// This seed interrupts a drain, retires a lost broker, deletes a user and loses a directory.
 const CI_SEED: u64 = 26;
 const PREVIOUS_RELEASE: &str = "9bc36412";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -70,6 +71,7 @@ fn run_seed(seed: u64, previous_release: Option<PathBuf>) {
     trial.set_up();
     trial.load.start(&java, &trial.servers, &trial.features);
     trial.load.check_delivery();
+    trial.load.open_tail();
     for number in 1..=STEPS_PER_SEED {
         // Each step has its own generator, so that a retry in one step does not change the later steps.
         trial.random = Random::new(seeds.bits());
@@ -80,6 +82,7 @@ fn run_seed(seed: u64, previous_release: Option<PathBuf>) {
         trial.load.wait_for_sends();
     }
     trial.check_messages();
+    trial.replay();
     trial.recover();
     trial.servers.log(&format!("# seed {seed} passed: {}", trial.load.ledger().summary()));
 }
@@ -97,6 +100,10 @@ struct Features {
     tls: bool,
     /// Whether the npm worker has a second member in its group, which has a filter, changes its mode and crashes.
     mixed: bool,
+    /// Whether the clocks of the servers and the commands can be set ahead.
+    days: bool,
+    /// Whether the brokers' files set `fileReservedTime`.
+    file_setting: bool,
 }
 
 impl Features {
@@ -108,6 +115,8 @@ impl Features {
             fifo: random.one_in(4),
             tls: random.one_in(8),
             mixed: seed.is_multiple_of(2),
+            days: random.one_in(2),
+            file_setting: random.one_in(2),
         }
     }
 }

@@ -59,7 +59,7 @@ impl Secured {
         let mut command = Command::new(program);
         command.args(["up", "--json", "--advertise", &format!("127.0.0.{host}")]);
         command.args(["--grpc-port", &self.grpc_port.to_string(), "--config"]).arg(self.dir.join(SETTINGS));
-        command.arg("--dir").arg(self.store(host));
+        command.arg("--dir").arg(self.store(host)).env("SKYLARK_LOG", "info");
         command
     }
 

@@ -62,7 +62,7 @@ fn every_listener_counts_and_logs_refused_sign_ins() {
     assert!(!log.contains("-secret"), "{log}");
 }
 
-/// Follows "Change the inner credentials" in docs/operate/security.md.
+/// Servers accept each other's credentials if those belong to a super user, which the manual of 0.2.0 relies on.
 #[test]
 fn inner_credentials_change_one_server_at_a_time() {
     let mut cluster = Cluster::builder().raft(3).shared_settings(USERS).start();

@@ -101,6 +101,7 @@ const PACKAGES: &[Package] = &[
     package(Tool::Host, "mkfs.ext4", "command -v mkfs.ext4", "e2fsprogs"),
     package(Tool::Host, "mount", "command -v mount", "mount"),
     package(Tool::Host, "kill", "env kill -l", "procps"),
+    package(Tool::Host, "libfaketime", "ls /usr/lib/*/faketime/libfaketimeMT.so.1", "libfaketime"),
     package(Tool::Host, "curl", "command -v curl", "curl"),
     package(Tool::Host, "OpenSSL", "command -v openssl", "openssl"),
     package(Tool::Host, "HAProxy", "command -v haproxy", "haproxy"),

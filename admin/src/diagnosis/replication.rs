@@ -67,7 +67,9 @@ impl RaftGroup {
         };
         let tolerated = raft["toleratedFailures"].as_u64().unwrap_or(members.len().saturating_sub(1) as u64 / 2);
         let reported_voting = members.iter().filter(|member| member.is_voting()).count() as u64;
-        let may_vote: Vec<bool> = members.iter().map(|member| member.state != "learner").collect();
+        let may_vote =
+            |(at, member): (usize, &RaftPeer)| member.state != "learner" && raft["members"][at]["learner"] != true;
+        let may_vote: Vec<bool> = members.iter().enumerate().map(may_vote).collect();
         // The nodes notice a failed peer only after several seconds. A broker that denied the request could be any
         // member, so no member counts as missing in that case.
         if !set.brokers.iter().any(is_unchecked) {
@@ -122,16 +124,20 @@ impl RaftGroup {
         let name = &self.name;
         let mut report = |kind, message, remedy: &str| problems.push(Problem::degraded(kind, name, message, remedy));
         let (up, all) = self.attendance;
+        // Apache's DLedger reports no term.
+        let recovery =
+            self.term.map(|_| format!("; if their stores are lost, see `skylark peers recover {name} --dry-run`"));
+        let quorum_remedy = &format!("start a majority of its members{}", recovery.unwrap_or_default());
         if self.leader.is_none() && !self.is_leader_unchecked {
             let remedy = if self.has_quorum {
                 "wait a few seconds for the election, then read the nodes' logs"
             } else {
-                QUORUM_REMEDY
+                quorum_remedy
             };
             report("no-leader", format!("Raft group {name} has no leader, with {up} of {all} members up"), remedy);
         } else if !self.has_quorum {
             let message = format!("Raft group {name} has lost its quorum, with {up} of {all} members up");
-            report("no-quorum", message, QUORUM_REMEDY);
+            report("no-quorum", message, quorum_remedy);
         }
         for member @ RaftPeer { id, address, .. } in &self.members {
             let subject = format!("member {id} ({address}) of Raft group {name}");
@@ -184,7 +190,12 @@ impl RaftGroup {
         if let Some(peers) = listed_peers(set).filter(|peers| tolerated(members) < tolerated(*peers)) {
             let message =
                 format!("Raft group {name} has {}, but peers lists {peers} hosts", pluralize(members, "member"));
-            let remedy = "add a member with `skylark peers replace` or `skylark admin addMember`, or shorten peers";
+            let remedy =
+                "start a listed host on an empty directory, replace it with `skylark peers replace`, or shorten peers";
+            problems.push(Problem::degraded("too-few-members", name, message, remedy));
+        } else if members < 3 && self.term.is_some() && configured_count(set) >= Some(3) {
+            let message = format!("Raft group {name} has {}, but dLegerPeers lists more", pluralize(members, "member"));
+            let remedy = "start a listed node on an empty directory, add one with `skylark admin addMember`, or shorten dLegerPeers";
             problems.push(Problem::degraded("too-few-members", name, message, remedy));
         } else if members == 2 {
             let message = format!("Raft group {name} has two members, and stops if either one fails");
@@ -199,12 +210,17 @@ fn listed_peers(set: &ReplicaSet) -> Option<usize> {
     lists.filter(|list| !list.is_empty()).map(|list| list.split([',', ';']).count()).min()
 }
 
+/// Like [`listed_peers`], for `dLegerPeers`.
+fn configured_count(set: &ReplicaSet) -> Option<usize> {
+    let lists = set.responding().filter_map(|(_, details)| details.settings.get("dLegerPeers"));
+    lists.map(|list| list.split_terminator(';').count()).min()
+}
+
 /// Returns whether a node is ready, or would be if it had a leader.
 fn seems_healthy(details: &Details) -> bool {
     details.unready_reason.is_none() || details.lacks_leader()
 }
 
-const QUORUM_REMEDY: &str = "start a majority of its members";
 const LAG_REMEDY: &str = "if the lag does not shrink, check the replica's disk and network";
 
 pub fn member_id(details: &Details) -> Option<String> {

@@ -14,8 +14,12 @@ const ACL_COLUMNS: &[&str] = &["broker", "subject", "policyType", "resource", "a
 /// Creates, updates or deletes a user or an ACL.
 pub(super) async fn change(cmd: &Invocation, name: &str) -> Result<CommandOutput, CommandError> {
     let target = cmd.require(if name.ends_with("User") { "username" } else { "subject" })?;
-    let settings =
-        UserSettings { password: cmd.get("password"), kind: cmd.get("userType"), status: cmd.get("userStatus") };
+    let settings = UserSettings {
+        password: cmd.get("password"),
+        kind: cmd.get("userType"),
+        status: cmd.get("userStatus"),
+        overlap_ms: None,
+    };
     let list = |key: &str| {
         let all = cmd.get(key).unwrap_or_default().split(',').map(str::trim);
         all.filter(|item| !item.is_empty()).collect::<Vec<_>>()

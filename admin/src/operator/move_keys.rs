@@ -8,10 +8,11 @@
 //! Invariant: the only state is the topic attribute [`KEYS_MOVING`], so repeating an interrupted change completes it.
 
 use skylark_core::ordered::{OrdMap, OrdSet};
+use skylark_core::time::Unix;
 use skylark_core::topic_attributes::{TopicPolicy, TopicType};
 use skylark_core::wire::body::placement::{KEYS_MOVING, PAUSED, WRITE, format_key_queues, key_queues};
 use skylark_core::wire::body::{BrokerData, QueueData, TopicRoute};
-use skylark_core::wire::request::{Admin, Request};
+use skylark_core::wire::request::{Admin, QueueRef, Request};
 use skylark_core::wire::types::TopicConfig;
 
 use super::retention::retains_dead_letters;
@@ -245,6 +246,22 @@ impl Cluster {
             remaining.extend((count > 0).then_some((group, count)));
         }
         self.check_no_failure()
+    }
+
+    /// Returns whether a group is known to have finished all of a topic's messages that were stored before `time`.
+    pub async fn has_finished_before(&self, group: &str, topic: &str, time: Unix) -> bool {
+        let results = self.on_each(async |broker| {
+            let lags = self.queue_lags(broker, group, Some(topic)).await?;
+            for (queue_id, stored) in self.topic_queues(broker, topic).await? {
+                let lag = lags.iter().find(|lag| lag.topic == topic && lag.queue == queue_id);
+                let next = lag.map_or(0, |lag| lag.offsets.consumer).max(stored.min);
+                if next < stored.max && next < self.offset_at(broker, QueueRef { topic, queue_id }, time.0).await? {
+                    return Ok(false);
+                }
+            }
+            Ok(true)
+        });
+        results.await.iter().all(|(_, has_finished)| *has_finished) && self.check_no_failure().is_ok()
     }
 
     pub(super) fn check_no_failure(&self) -> Result<()> {

@@ -117,7 +117,8 @@ fn explain_problem(problem: &str) -> &str {
 
 /// Returns whether a topic keeps history in its queues. A topic of type LITE keeps it in its lite topics.
 pub(super) fn has_history(config: &TopicConfig) -> bool {
-    has_retention(config) && !is_lite(config)
+    let policy = TopicPolicy::of(&config.attributes);
+    (policy.has_retention() || policy.recovery.is_some_and(|it| it.retention.is_set())) && !is_lite(config)
 }
 
 fn has_retention(config: &TopicConfig) -> bool {

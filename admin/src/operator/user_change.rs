@@ -19,6 +19,8 @@ pub struct UserSettings<'a> {
     pub kind: Option<&'a str>,
     /// `enable` or `disable`.
     pub status: Option<&'a str>,
+    /// The time for which the replaced password stays valid.
+    pub overlap_ms: Option<i64>,
 }
 
 #[derive(Clone, Copy)]
@@ -37,6 +39,7 @@ impl UserSettings<'_> {
         for (key, value) in [("password", self.password), ("userType", self.kind), ("userStatus", self.status)] {
             user.extend(value.map(|value| (key.into(), value.into())));
         }
+        user.extend(self.overlap_ms.map(|ms| ("overlapMs".into(), ms.into())));
         Value::Object(user).to_string()
     }
 }

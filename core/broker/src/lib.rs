@@ -80,6 +80,7 @@ pub use crate::administration::metrics::Metrics;
 #[cfg(feature = "raft")]
 pub use crate::state::replication::raft::change::count_table_changes;
 pub use limits::state::{HoldCounts, TopicCounts};
+pub use state::parked::fences::FenceCheck;
 #[cfg(feature = "raft")]
 pub use state::raft_frame;
 pub use state::role::Status;

@@ -4,6 +4,7 @@ use core::net::IpAddr;
 
 use skylark_core::auth::{AccessControl, Principal};
 use skylark_core::prelude::*;
+use skylark_core::wire::sign::Secret;
 
 use crate::GrpcError;
 use crate::proto::{Code, Status};
@@ -100,6 +101,14 @@ pub fn parse_timeout(value: &str) -> Option<u64> {
         "n" => count / 1_000_000,
         _ => return None,
     })
+}
+
+impl Metadata {
+    /// Returns whether a secret has signed the call.
+    pub fn is_signed_with(&self, secret: &Secret) -> bool {
+        let signature = self.auth_parameter("Signature").and_then(parse_signature);
+        signature.is_some_and(|signature| secret.verify_mac(self.date_time.as_bytes(), &signature))
+    }
 }
 
 /// Authenticates a call by its `authorization` header. The header is ignored if authentication is disabled, because

@@ -15,7 +15,7 @@ use skylark_core::auth::{AWAITS_USERS, AccessControl, Principal, Token};
 use skylark_core::ids::RequestId;
 use skylark_core::time::Unix;
 use skylark_core::wire::codes::Code;
-use skylark_core::wire::frame::{Frames, MAX_FRAME};
+use skylark_core::wire::frame::{Frame, Frames, MAX_FRAME};
 use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::request::Request;
@@ -42,6 +42,11 @@ pub trait Gate {
 
     /// Verifies a JWT. Fails with `FLOW_CONTROL` if its subject has too many connections.
     async fn verify_token(&self, token: &str) -> Result<Token, Refusal>;
+
+    /// Authenticates a frame by its user's old password.
+    fn identify_old(&self, _: &AccessControl, _: &Frame<'_>) -> Option<Principal> {
+        None
+    }
 
     /// Reports that access control has refused `user`. The user is empty if the credentials were unusable.
     fn on_refused(&self, _user: &str, _reason: Option<Reason>) {}
@@ -134,7 +139,8 @@ fn identify_user(gate: &impl Gate, access: &AccessControl, encoded: &str) -> Res
     frames.split(&mut bytes, MAX_FRAME).map_err(|_| invalid())?;
     let frame = frames.get(0, &bytes).ok_or_else(invalid)?;
     // The refusal is not passed on, because it would quote a secret that was sent as the user name.
-    match access.identify(&frame, false).inspect_err(|refusal| gate.on_refused(access_key, refusal.reason)) {
+    let principal = access.identify(&frame, false).or_else(|refusal| gate.identify_old(access, &frame).ok_or(refusal));
+    match principal.inspect_err(|refusal| gate.on_refused(access_key, refusal.reason)) {
         Err(refusal) if refusal.reason == Some(Reason::AwaitingUsers) => Err(ApiError::unavailable(AWAITS_USERS)),
         Ok(Principal::Anonymous) | Err(_) => Err(ApiError::unauthorized(
             "the access key or secret key is wrong, or the user is disabled; check with `skylark user list`",

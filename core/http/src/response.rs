@@ -17,7 +17,7 @@ pub fn uncached<B>(status: StatusCode, content_type: &str, body: B) -> Response<
     empty(status).map(|_| body).with(CONTENT_TYPE, content_type).with(CACHE_CONTROL, "no-store")
 }
 
-pub(crate) fn json(status: StatusCode, value: &serde_json::Value) -> Response<Bytes> {
+pub fn json(status: StatusCode, value: &serde_json::Value) -> Response<Bytes> {
     uncached(status, "application/json", format!("{value}\n").into())
 }
 

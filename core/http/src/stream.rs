@@ -14,9 +14,11 @@ use std::sync::Arc;
 use http::StatusCode;
 use serde_json::json;
 use skylark_core::auth::MAX_READS;
+use skylark_core::catalog::HAS_CATALOG;
 use skylark_core::record::Record;
 use skylark_core::record::properties::{self, TAGS};
 use skylark_core::time::{Instant, Unix};
+use skylark_core::wire::body::transfer::HistoryOrigin;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::READER_GROUP;
 use skylark_core::wire::reply::{PullResponse, Reply};
@@ -278,15 +280,19 @@ impl<H: Host> Stream<H> {
                 self.remotes.as_ref().is_some_and(|remotes| remotes.has_known(other))
                     || self.host.read(|broker| broker.replaced_brokers(topic).any(|name| scope(name, topic) == other))
             })?;
-            self.position.others.retain(|_, _| self.remotes.is_some());
             from = self.position.start();
         }
-        // A queue that was added since the id was issued is read from its start.
+        let is_resumed = params.last_event_id.is_some();
+        let known = self.position.offsets.len();
+        // A queue that was added since the id was issued is read from its start, unless it has moved history.
         self.position.offsets.resize(count, 0);
+        let origins = self.history_origins();
         for queue in 0..count {
             let offset = self.position.offsets[queue];
             let as_of = self.position.as_of;
-            if let Some(from) = from {
+            if let Some(origin) = origins.iter().find(|it| it.id as usize == queue && is_resumed && queue >= known) {
+                self.position.offsets[queue] = Box::pin(self.find_in_history(origin)).await?;
+            } else if let Some(from) = from {
                 self.position.offsets[queue] =
                     if let Some(start) = start { start } else { self.find(queue, from).await? };
             } else if offset > 0 && as_of > 0 {
@@ -298,8 +304,26 @@ impl<H: Host> Stream<H> {
         if from.is_some() {
             self.position.as_of = 0;
         }
+        self.position.others.retain(|_, _| self.remotes.is_some());
         self.update_time();
         Ok(gaps)
+    }
+
+    fn history_origins(&self) -> Vec<HistoryOrigin> {
+        let Target { topic, lite, .. } = &self.subscription.target;
+        if HAS_CATALOG && lite.is_none() { self.host.read(|broker| broker.history_origins(topic)) } else { Vec::new() }
+    }
+
+    /// Returns the offset in a queue of moved history at which this stream has stopped on the drained broker.
+    async fn find_in_history(&mut self, origin: &HistoryOrigin) -> Result<i64, ApiError> {
+        let queue = origin.id as usize;
+        let source = self.position.others.get(&scope(&origin.source, &self.subscription.queue_topic));
+        if let Some(offset) = source.and_then(|source| source.offsets.get(origin.source_id as usize)) {
+            let unread = (origin.source_end as i64 - offset).max(0);
+            return Ok((self.find(queue, Start::Last).await? - unread).max(0));
+        }
+        let as_of = source.unwrap_or(&self.position).as_of;
+        self.find(queue, Start::Time(Unix(as_of))).await
     }
 
     async fn find(&mut self, queue: usize, start: Start) -> Result<i64, ApiError> {
@@ -467,7 +491,18 @@ impl<H: Host> Stream<H> {
             return Err(ApiError::unavailable("the topic has fewer queues than before; resume the stream"));
         }
         self.queues.grow_to(count)?;
+        let known = self.position.offsets.len();
         self.position.offsets.resize(count, 0);
+        if known < count {
+            for origin in self.history_origins().iter().filter(|it| (known..count).contains(&(it.id as usize))) {
+                // Only the event id of a stream that reads all brokers has the position on the drained one.
+                if self.remotes.is_none() {
+                    self.position.offsets.truncate(known);
+                    return Err(ApiError::unavailable("the topic has a drained broker's history; resume the stream"));
+                }
+                self.position.offsets[origin.id as usize] = Box::pin(self.find_in_history(origin)).await?;
+            }
+        }
         for queue in self.pulled_at.len()..count {
             self.pulled_at.push(self.host.now().mono);
             self.pull(queue).await?;

@@ -15,6 +15,7 @@ use skylark_core::wire::codes::Code;
 use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::{GenericResponse, Refusal, Reply};
 use skylark_core::wire::request::{Auth, Namesrv};
+use skylark_core::wire::sign::Credentials;
 use skylark_core::wire::types::DataVersion;
 
 use super::config::SETTINGS;
@@ -193,6 +194,13 @@ impl NameServer {
         self.publish_access();
         let is_pending = self.config.persistent && self.table_writer.wait(Table::Users, call);
         Ok((!is_pending).then_some(Reply::Done))
+    }
+
+    /// Replaces `innerClientAuthenticationCredentials`.
+    pub fn set_inner_credentials(&mut self, credentials: &Credentials) {
+        self.config.auth.inner = Some(credentials.clone());
+        AccessControl::set_inner(&mut self.access, credentials);
+        self.publish_access();
     }
 
     pub(super) fn publish_access(&mut self) {

@@ -241,10 +241,13 @@ impl NameServer {
         sealed: &[u8],
     ) -> Result<Option<Vec<u8>>, Refusal> {
         let conn = call.conn;
-        let secret: Option<Secret> = sealed_by.and_then(|key| self.access.peer_secret(key)).cloned();
+        let mut secrets = sealed_by.into_iter().flat_map(|key| self.access.peer_secrets(key, self.now.wall));
+        let opened = secrets.find_map(|secret| Some((secret.clone(), seal::open(Some(secret), sealed)?)));
+        drop(secrets);
+        let (secret, body): (Option<Secret>, _) = opened.unzip();
         let with_users = self.requires_sealing();
         let is_trusted = secret.is_some() == with_users && sealed_by.is_some() == with_users;
-        let body = seal::open(secret.as_ref(), sealed).filter(|_| is_trusted).ok_or_else(|| {
+        let body = is_trusted.then(|| body.unwrap_or_else(|| sealed.into())).ok_or_else(|| {
             let reason = "the two servers have different innerClientAuthenticationCredentials; set the same on both";
             Refusal::new(Code::NO_PERMISSION, reason)
         })?;

@@ -47,10 +47,14 @@ use pattern::{Resource, ResourceKind};
 pub use policy::{Actions, Cidr};
 pub use token::{MAX_READS, MAX_TOKEN_BYTES, Subject, Token, is_read_request, tokens_disabled};
 use users::User;
-pub use users::Users;
+pub use users::{OldPassword, Users};
 
 /// The end of the remark with which an empty NameServer or Raft node refuses a user that it does not have yet.
 pub const AWAITS_USERS: &str = "This server is waiting for brokers, which bring the cluster's users; retry later";
+
+/// The key in a broker's runtime information that lists the clients that use an old password. The value is a JSON array of
+/// `[USER, END_OF_OVERLAP, ADDRESS, LAST_USE]`, with times in Unix ms.
+pub const OLD_PASSWORD_USES: &str = "oldPasswordUses";
 
 /// The identity of a request's sender.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -169,12 +173,30 @@ impl AccessControl {
         &self.users
     }
 
-    /// Returns the secret with which a Raft peer that presents `access_key` must authenticate. The key must be that of
-    /// the inner credentials or of an enabled super user.
-    pub fn peer_secret(&self, access_key: &str) -> Option<&Secret> {
+    /// Returns whether `access_key` can be another server's: it is that of the inner credentials or of an enabled super user.
+    pub fn is_peer(&self, access_key: &str) -> bool {
+        self.config.inner.as_ref().is_some_and(|inner| inner.access_key == access_key)
+            || self.users.find(access_key).is_some_and(|(_, user)| user.is_super && user.enabled)
+    }
+
+    /// Returns the secrets with which another server that presents `access_key` may authenticate.
+    pub fn peer_secrets(&self, access_key: &str, now: Unix) -> impl Iterator<Item = &Secret> + use<'_> {
         let inner = self.config.inner.as_ref().filter(|inner| inner.access_key == access_key);
         let user = self.users.find(access_key).filter(|(_, user)| user.is_super && user.enabled);
-        inner.map(|inner| &inner.secret).or(user.map(|(_, user)| &user.secret))
+        let old = user.and_then(|_| self.old_password(access_key, now)).map(|(_, old)| &old.secret);
+        [inner.map(|inner| &inner.secret), user.map(|(_, user)| &user.secret), old].into_iter().flatten()
+    }
+
+    /// Returns an enabled user's old password during its overlap. Only a driver has a clock, so [`Self::identify`] does not
+    /// accept that password.
+    pub fn old_password(&self, name: &str, now: Unix) -> Option<(&Arc<str>, &OldPassword)> {
+        let (name, user) = self.users.find(name).filter(|(_, user)| user.enabled)?;
+        Some((name, user.old_password.as_ref().filter(|old| now < old.until)?))
+    }
+
+    /// Replaces the inner credentials.
+    pub fn set_inner(access: &mut Arc<Self>, credentials: &Credentials) {
+        Arc::make_mut(access).config.inner = Some(credentials.clone());
     }
 
     /// Handles a user or ACL request. A query returns the response body. An update replaces `access` and returns
@@ -246,8 +268,12 @@ impl AccessControl {
                 Err(denied("check signature failed. Verify the secret key").with_reason(Reason::BadSignature))
             }
         };
+        let inner = self.config.inner.as_ref().filter(|Credentials { access_key, .. }| access_key == name);
         if let Some((name, user)) = self.users.find(name) {
-            check(is_signed_with(&user.secret))?;
+            if !is_signed_with(&user.secret) {
+                // A restored backup can have an earlier inner secret as this user's password.
+                return check(inner.is_some_and(|inner| is_signed_with(&inner.secret))).map(|()| Principal::Operator);
+            }
             // The signature is checked first, so that only a caller with the secret learns that the user is disabled.
             let disabled = || {
                 denied(format!(
@@ -256,7 +282,6 @@ impl AccessControl {
             };
             return user.enabled.then(|| Principal::User(Arc::clone(name))).ok_or_else(disabled);
         }
-        let inner = self.config.inner.as_ref().filter(|Credentials { access_key, .. }| access_key == name);
         if inner.is_none() {
             self.check_has_users(name)?;
         }

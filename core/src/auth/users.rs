@@ -8,6 +8,7 @@ use super::Subject;
 use super::claims::{LEEWAY_MS, MAX_LIFETIME_MS};
 use super::pattern::Pattern;
 use super::policy::{Policies, invalid, is_default};
+use crate::catalog::HAS_CATALOG;
 use crate::ordered::OrdMap;
 use crate::prelude::*;
 use crate::time::Unix;
@@ -28,11 +29,20 @@ const MAX_DISCONNECTS: usize = 4096;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct User {
     pub(super) secret: Secret,
+    pub(super) old_password: Option<OldPassword>,
     pub(super) is_super: bool,
     pub(super) enabled: bool,
     pub(super) policies: Policies,
     /// For a token role, the time at which each subject was last disconnected.
     pub(super) disconnects: OrdMap<String, Unix>,
+}
+
+/// The password before a change with an overlap.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OldPassword {
+    pub secret: Secret,
+    /// The end of the overlap.
+    pub until: Unix,
 }
 
 /// All users, sorted by name.
@@ -61,6 +71,10 @@ fn parse_subject(text: &str) -> Result<&str, Refusal> {
 struct UserSpec {
     name: String,
     password: String,
+    /// In a request, the time for which the replaced password stays valid.
+    overlap_ms: Option<i64>,
+    /// In the file, the replaced password and the end of its overlap.
+    old_password: (String, i64),
     kind: String,
     status: String,
     policies: Policies,
@@ -73,6 +87,9 @@ impl UserSpec {
         r.object(|r, key| match &*key {
             "username" => r.string().map(|text| spec.name = text),
             "password" => r.string().map(|text| spec.password = text),
+            "overlapMs" if HAS_CATALOG => r.i64().map(|ms| spec.overlap_ms = Some(ms)),
+            "oldPassword" if HAS_CATALOG => r.string().map(|text| spec.old_password.0 = text),
+            "oldPasswordUntil" if HAS_CATALOG => r.i64().map(|at| spec.old_password.1 = at),
             "userType" => r.string().map(|text| spec.kind = text),
             "userStatus" => r.string().map(|text| spec.status = text),
             "policies" => Policies::restore(r).map(|policies| spec.policies = policies),
@@ -127,6 +144,10 @@ impl Users {
                 if !is_valid_username(&name) || spec.password.is_empty() || users.0.len() >= MAX_USERS {
                     return Err(bad);
                 }
+                if HAS_CATALOG && !spec.old_password.0.is_empty() {
+                    let (secret, until) = core::mem::take(&mut spec.old_password);
+                    user.old_password = Some(OldPassword { secret: Secret::new(secret), until: Unix(until) });
+                }
                 spec.apply(&mut user).map_err(|_| bad)?;
                 users.set(&name, user);
                 Ok(())
@@ -147,6 +168,9 @@ impl Users {
             o.list("users", &self.0, |out, (name, user)| {
                 json::object(out, |o| {
                     user.write(o, name, user.secret.reveal());
+                    if let Some(old) = user.old_password.as_ref().filter(|_| HAS_CATALOG) {
+                        o.str("oldPassword", old.secret.reveal());
+                    }
                     user.policies.write(o);
                     if !user.disconnects.is_empty() {
                         o.object("disconnects", |o| user.disconnects.iter().for_each(|(id, at)| o.int(id, at.0)));
@@ -334,8 +358,14 @@ impl Users {
             }
             Auth::UpdateUser { name, user } => {
                 check_username(name)?;
-                let mut updated = self.existing(name)?.clone();
-                UserSpec::from_body(user.0)?.apply(&mut updated)?;
+                let before = self.existing(name)?;
+                let mut updated = before.clone();
+                let spec = UserSpec::from_body(user.0)?;
+                let overlap_ms = spec.overlap_ms;
+                spec.apply(&mut updated)?;
+                if HAS_CATALOG {
+                    updated.old_password = before.old_password_after(&updated.secret, overlap_ms, now);
+                }
                 self.set(name, updated);
             }
             Auth::DeleteUser { name } => self.0.retain(|(existing, _)| **existing != *name),
@@ -409,11 +439,25 @@ impl User {
     fn new(secret: &str) -> Self {
         Self {
             secret: Secret::new(secret),
+            old_password: None,
             is_super: false,
             enabled: true,
             policies: Policies::default(),
             disconnects: OrdMap::new(),
         }
+    }
+
+    /// Returns the password that stays valid beside `new`. An update that keeps the password can change the overlap's length,
+    /// but cannot revive a password whose overlap has ended.
+    fn old_password_after(&self, new: &Secret, overlap_ms: Option<i64>, now: Unix) -> Option<OldPassword> {
+        let until = overlap_ms.map(|ms| Unix(now.0.saturating_add(ms)));
+        let old = if *new == self.secret {
+            let old = self.old_password.clone().filter(|old| now < old.until)?;
+            OldPassword { until: until.unwrap_or(old.until), ..old }
+        } else {
+            OldPassword { secret: self.secret.clone(), until: until? }
+        };
+        (now < old.until).then_some(old)
     }
 
     fn disconnect(&mut self, subject: &str, now: Unix) -> Result<(), Refusal> {
@@ -434,6 +478,9 @@ impl User {
     }
 
     fn write(&self, o: &mut Object<'_>, name: &str, password: &str) {
+        if let Some(old) = self.old_password.as_ref().filter(|_| HAS_CATALOG) {
+            o.int("oldPasswordUntil", old.until.0);
+        }
         o.str("password", password);
         o.str("userStatus", if self.enabled { "enable" } else { "disable" });
         o.str("userType", if self.is_super { "Super" } else { "Normal" });

@@ -63,6 +63,8 @@ pub struct RaftConfig {
     /// Whether the store has a standalone broker's tables. The node then founds the group even if its log is empty,
     /// because another leader would replace those tables. Only the driver sets this.
     pub has_standalone_tables: bool,
+    /// The ID of the group that a restore has taken this node out of, or 0. Only the driver sets this.
+    pub former_group_id: u64,
     /// Number of committed Raft entries retained in memory. A node that needs older entries catches up by copying the
     /// leader's CommitLog bytes.
     pub retained_entries: usize,
@@ -82,6 +84,7 @@ impl Default for RaftConfig {
             id: 0,
             members: Vec::new(),
             has_standalone_tables: false,
+            former_group_id: 0,
             retained_entries: 1 << 14,
             election_timeout_ms: 1000,
             fragment_bytes: 128 << 10,
@@ -177,6 +180,8 @@ pub struct BrokerConfig {
     pub slave_read: bool,
     /// Whether the broker exchanges the catalog with its NameServers. The native driver sets this.
     pub follows_catalog: bool,
+    /// Whether the driver runs the broker's fence checks. The native driver sets this if it can reach the other brokers.
+    pub checks_fences: bool,
     /// Whether the broker is the preferred owner of a new catalog.
     pub creates_catalog: bool,
     /// Whether an imported store may replace the one that the cluster knows under this broker's name.
@@ -198,6 +203,8 @@ pub struct BrokerConfig {
     pub raft: RaftConfig,
     /// The hosts of `skylark up --peers`, from which the driver derives other settings. Setting: `peers`.
     pub peers: String,
+    /// The NameServers of the cluster to which `peers` adds a group. Setting: `join`.
+    pub join: String,
     /// The keys of the settings that the user has set at startup, even to their defaults.
     pub explicit_keys: Vec<&'static str>,
     /// Store directory, used by the driver. Apache RocketMQ setting: `storePathRootDir`. Default: `./data`.
@@ -392,6 +399,7 @@ impl Default for BrokerConfig {
             max_gap: 256 << 20,
             slave_read: true,
             follows_catalog: false,
+            checks_fences: false,
             creates_catalog: false,
             takes_over: false,
             host: SocketAddr::from((Ipv4Addr::LOCALHOST, 10911)),
@@ -402,6 +410,7 @@ impl Default for BrokerConfig {
             namesrvs: Vec::new(),
             raft: RaftConfig::default(),
             peers: String::new(),
+            join: String::new(),
             store_dir: "./data".into(),
             store_plugin: String::new(),
             segment_size: None,

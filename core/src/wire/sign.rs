@@ -76,7 +76,7 @@ impl Secret {
 
     /// Returns whether `mac` is the HMAC-SHA1 of `text` under this secret.
     #[cfg(feature = "server")]
-    pub(crate) fn verify_mac(&self, text: &[u8], mac: &[u8]) -> bool {
+    pub fn verify_mac(&self, text: &[u8], mac: &[u8]) -> bool {
         self.mac.clone().chain_update(text).verify_slice(mac).is_ok()
     }
 

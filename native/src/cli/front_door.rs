@@ -67,8 +67,7 @@ pub(super) fn start(
     let address = Some(running.front_door.clone());
     follow_address(&router, running.front_door.clone());
     let own = broker.advertised.clone().map(|advertised| (advertised, connect_address(broker.bound).to_string()));
-    let front_door =
-        Some(FrontDoor { address, cluster: config.cluster, broker: config.name, credentials: config.auth.inner, own });
+    let front_door = Some(FrontDoor { address, cluster: config.cluster, broker: config.name, own });
     let engine = Arc::clone(&broker.engine);
     let report = move |client: &str| engine.with_machine(|broker, now| broker.report_unserved_client(now.mono, client));
     let door =

@@ -12,6 +12,7 @@ mod front_door;
 mod peers;
 #[cfg(test)]
 mod reference;
+mod reload;
 mod restart;
 pub(crate) mod serve;
 mod settings;
@@ -77,7 +78,7 @@ enum Command {
     Tool(Tool),
     /// Create a broker's store from a backup, or verify a backup.
     Restore(commands::restore::RestoreCommand),
-    /// Check that a host can stop, or replace it.
+    /// Check that a host can stop, replace it, recover a Raft group, or change the inner credentials.
     Peers(commands::peers::PeersCommand),
     /// Issue a token (JWT) for an application user, for trials.
     Token(commands::token::Token),
@@ -173,7 +174,7 @@ fn run(command: Command, format: LogFormat) -> Result<(), CommandError> {
             Command::Bridge(bridge) => bridge.run().await,
             Command::Cluster(cluster) => cluster.run().await,
             Command::Tool(tool) => tool.run().await,
-            Command::Restore(restore) => restore.run().await,
+            Command::Restore(restore) => Box::pin(restore.run()).await,
             Command::Peers(peers) => peers.run().await,
             Command::Token(token) => token.run(),
             Command::Config(config) => config.run().await,

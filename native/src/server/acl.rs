@@ -18,6 +18,7 @@ use tokio::sync::Notify;
 use crate::clock::Clock;
 use crate::jwt::Verifier;
 use crate::server::budget::Reservation;
+use crate::server::old_passwords;
 use crate::server::sign_ins::{Failure, Protocol, SignIn};
 
 /// A connection without a valid token is closed after this many refused tokens.
@@ -138,6 +139,7 @@ impl ConnAcl {
         }
         if let Some(access) = &self.access {
             session.authenticate(access, self.peer_ip, self.operator, frames);
+            session.reconsider_signatures(frames, |frame| old_passwords::identify(access, frame, self.peer_ip));
             let refused = session.refused_signatures(frames);
             for (frame, refusal) in refused.filter(|(_, refusal)| refusal.reason != Some(Reason::AwaitingUsers)) {
                 SignIn(Protocol::Remoting, self.peer_ip).refuse_frame(&frame, refusal);

@@ -86,6 +86,11 @@ impl<L> Default for CallerEffects<L> {
     }
 }
 
+struct DriverInfo {
+    entries: Vec<(String, String)>,
+    metrics: String,
+}
+
 /// A connection to open.
 struct Dial {
     link: LinkId,
@@ -147,8 +152,8 @@ pub struct Engine<M: ServerMachine> {
     /// Whether a connection left the state machine's outputs queued because the server is busy.
     /// [`Engine::drain_batched`] later processes the outputs of several connections at once.
     has_deferred_outputs: AtomicBool,
-    /// The metrics of [`Self::set_driver_info`].
-    driver_metrics: Mutex<String>,
+    /// The arguments of [`Self::set_driver_info`], by source.
+    driver_info: Mutex<BTreeMap<&'static str, DriverInfo>>,
     rearm: Notify,
     stopping: AtomicBool,
     stopped: Notify,
@@ -187,7 +192,7 @@ impl<M: ServerMachine> Engine<M> {
             next_conn: AtomicU64::new(1),
             budgets,
             metrics_cache: tokio::sync::Mutex::default(),
-            driver_metrics: Mutex::default(),
+            driver_info: Mutex::default(),
             on_event,
             timer_deadline: AtomicU64::new(u64::MAX),
             has_deferred_outputs: AtomicBool::new(false),
@@ -350,17 +355,18 @@ impl<M: ServerMachine> Engine<M> {
         while self.with_machine(|machine, now| machine.collect_metrics(now, &mut metrics)) {
             tokio::task::yield_now().await;
         }
-        let process = process_metrics::metrics(self.budgets.connections())
-            + &self.driver_metrics.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut process = process_metrics::metrics(self.budgets.connections());
+        process.extend(self.driver_info.lock().unwrap_or_else(PoisonError::into_inner).values().map(|it| &*it.metrics));
         let text: Arc<str> = (metrics.text() + &process + &acl::token_metrics() + &sign_ins::metrics()).into();
         *cache = Some((tokio::time::Instant::now(), Arc::clone(&text)));
         text
     }
 
-    /// Replaces the facts that only the driver knows: the `entries` for `skylark status`, and the text of the `metrics`.
-    pub(crate) fn set_driver_info(&self, entries: Vec<(String, String)>, metrics: String) {
-        self.lock().machine.set_driver_info(entries);
-        *self.driver_metrics.lock().unwrap_or_else(PoisonError::into_inner) = metrics;
+    /// Replaces the facts that only one `source` in the driver knows: the `entries` for commands, and the text of the `metrics`.
+    pub(crate) fn set_driver_info(&self, entries: Vec<(String, String)>, source: &'static str, metrics: String) {
+        let mut info = self.driver_info.lock().unwrap_or_else(PoisonError::into_inner);
+        info.insert(source, DriverInfo { entries, metrics });
+        self.lock().machine.set_driver_info(info.values().flat_map(|it| it.entries.clone()).collect());
     }
 
     /// Runs a log flush on the calling connection's task. Then passes the completion to the state machine, and appends

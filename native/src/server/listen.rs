@@ -26,7 +26,7 @@ use crate::server::forward::handshake::accept_introduction;
 use crate::server::forward::namesrv::NamesrvRelay;
 use crate::server::forward::sends::{SendForwarder, SendRoutes};
 use crate::server::grpc::{self, Grpc};
-use crate::server::http::backup::Backups;
+use crate::server::http::maintenance::Maintenance;
 use crate::server::http::site::{Monitored, Site};
 use crate::server::http::topics::Topics;
 use crate::server::http::{self, HttpRouter, is_local_health_check};
@@ -58,7 +58,7 @@ pub struct Listener {
     relay: Option<Arc<NamesrvRelay>>,
     send_routes: Option<Arc<SendRoutes>>,
     topics: Topics,
-    backups: Option<Arc<Backups>>,
+    maintenance: Option<Arc<Maintenance>>,
     grpc: Grpc,
     trusted_proxies: Arc<TrustedProxies>,
     /// Whether a front door may connect on behalf of its clients.
@@ -123,7 +123,7 @@ impl Listener {
             relay: None,
             send_routes: None,
             topics: Topics::None,
-            backups: None,
+            maintenance: None,
             grpc: Grpc::None,
             trusted_proxies: Arc::default(),
             accepts_introductions: false,
@@ -232,8 +232,8 @@ impl Listener {
         Self { topics, ..self }
     }
 
-    pub(crate) fn with_backups(self, backups: Arc<Backups>) -> Self {
-        Self { backups: Some(backups), ..self }
+    pub(crate) fn with_maintenance(self, maintenance: Arc<Maintenance>) -> Self {
+        Self { maintenance: Some(maintenance), ..self }
     }
 
     /// Sets the server for gRPC calls.
@@ -283,8 +283,8 @@ impl Listener {
         server: Box<dyn Monitored>,
         remoting: Remoting,
     ) {
-        let Self { tls, grpc, topics, backups, trusted_proxies, accepts_introductions, .. } = self;
-        let site = Arc::new(Site { router, server, topics, backups });
+        let Self { tls, grpc, topics, maintenance, trusted_proxies, accepts_introductions, .. } = self;
+        let site = Arc::new(Site { router, server, topics, maintenance });
         let services = Arc::new(Services { site, tls, grpc, remoting, trusted_proxies, accepts_introductions });
         let sockets = [Some(self.socket), self.vip, self.alias].into_iter().flatten();
         futures::future::join_all(sockets.map(|socket| accept(socket, &budgets, &services))).await;

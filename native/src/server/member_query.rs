@@ -23,6 +23,8 @@ pub(crate) struct GroupView {
     /// Whether the host's store has the data of a standalone broker.
     pub(crate) has_data: bool,
     pub(crate) namesrvs: Vec<String>,
+    /// 0 if the host has no group, or its release does not report the ID.
+    pub(crate) group_id: u64,
 }
 
 impl GroupView {
@@ -33,12 +35,13 @@ impl GroupView {
             members: complete(current, &config.raft.members),
             has_data: config.raft.has_standalone_tables,
             namesrvs: config.namesrvs.clone(),
+            group_id: 0,
         }
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let Self { members, has_joined, has_data, namesrvs } = self;
-        let view = json!({ "members": members, "hasJoined": has_joined, "hasData": has_data, "namesrvs": namesrvs });
+        let Self { members, has_joined, has_data, namesrvs, group_id } = self;
+        let view = json!({ "members": members, "hasJoined": has_joined, "hasData": has_data, "namesrvs": namesrvs, "groupId": group_id });
         view.to_string().into()
     }
 
@@ -49,7 +52,8 @@ impl GroupView {
         let is_valid = members.iter().map(|(_, address)| address).chain(&namesrvs).all(|address| is_address(address));
         let has_joined = view["hasJoined"].as_bool()?;
         let has_data = view["hasData"].as_bool()?;
-        is_valid.then_some(Self { members, has_joined, has_data, namesrvs })
+        let group_id = view["groupId"].as_u64().unwrap_or(0);
+        is_valid.then_some(Self { members, has_joined, has_data, namesrvs, group_id })
     }
 }
 
@@ -95,8 +99,13 @@ mod tests {
     #[test]
     fn view_has_a_stable_encoding() {
         let golden = br#"{"hasData":false,"hasJoined":true,"members":[[1,"a:1"]],"namesrvs":["a:2"],"later":1}"#;
-        let view =
-            GroupView { members: members("1a"), has_joined: true, has_data: false, namesrvs: vec!["a:2".into()] };
+        let view = GroupView {
+            members: members("1a"),
+            has_joined: true,
+            has_data: false,
+            namesrvs: vec!["a:2".into()],
+            group_id: 0,
+        };
         assert_eq!(GroupView::decode(golden), Some(view.clone()));
         assert_eq!(GroupView::decode(&view.encode()), Some(view));
         for len in 0..golden.len() {

@@ -3,6 +3,7 @@
 pub(crate) mod accept;
 pub mod acl;
 pub mod budget;
+pub(crate) mod chores;
 pub(crate) mod conn;
 mod descriptors;
 pub mod engine;
@@ -12,6 +13,7 @@ pub mod http;
 pub mod listen;
 pub mod mailbox;
 pub(crate) mod member_query;
+pub(crate) mod old_passwords;
 pub(crate) mod peer_handshake;
 pub(crate) mod process_metrics;
 pub(super) mod replication_port;

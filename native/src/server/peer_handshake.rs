@@ -25,6 +25,7 @@ use subtle::ConstantTimeEq;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::clock::Clock;
 use crate::server::member_query::GroupView;
 use crate::server::sign_ins::{self, Failure, Protocol};
 use crate::tls::{Acceptor, Connector, Socket, TlsError};
@@ -201,8 +202,9 @@ impl PeerAcceptor {
         let transcript = Transcript([peer, own, socket.channel_binding()?.into()]);
         let frame = read_frame(&mut socket).await?;
         let secret = frame.split_at_checked(PROOF_BYTES).and_then(|(proof, access_key)| {
-            let secret = security.access.peer_secret(str::from_utf8(access_key).ok()?)?;
-            transcript.is_valid(Role::Dialer, secret, proof).then_some(secret)
+            let mut secrets =
+                security.access.peer_secrets(str::from_utf8(access_key).ok()?, Clock::default().now().wall);
+            secrets.find(|secret| transcript.is_valid(Role::Dialer, secret, proof))
         });
         let Some(secret) = secret else {
             sign_ins::count(Protocol::Raft, Failure::BadSignature);

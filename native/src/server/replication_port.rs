@@ -236,7 +236,12 @@ async fn authenticate(
         }
     }
     let security = engine.read(|broker| PeerSecurity::new(broker.config(), broker.published_access()));
-    let view = || engine.read(|broker| GroupView::new(broker.config(), broker.raft_members()));
+    let view = || {
+        engine.read(|broker| GroupView {
+            group_id: broker.raft_group_id(),
+            ..GroupView::new(broker.config(), broker.raft_members())
+        })
+    };
     handshake.accept(&security, stream, view).await
 }
 

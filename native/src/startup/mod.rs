@@ -14,20 +14,22 @@ use skylark_core::auth::{AccessControl, AuthConfig, Users};
 use skylark_core::config::BrokerConfig;
 use skylark_core::output::{Resync, ServerEvent};
 use skylark_core::settings::is_address;
-use skylark_file_store::{self as store, OsFileSystem, disk_limit};
+use skylark_core::wire::sign::Credentials;
+use skylark_file_store::{self as store, OsFileSystem, disk_limit, replace};
 use skylark_namesrv::{NameServer, NamesrvConfig};
 use skylark_store::{SavedTables, Table};
 use skylark_tools::eprint_line;
 use skylark_tools::random::random;
 use skylark_tools::shutdown::{ShutdownSignal, wait_for_forced_stop};
 use skylark_tools::terminal::CommandError;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tracing::{info, warn};
 
 use self::events::log_event;
 use self::users::{check_restored_users, warn_of_users};
 use crate::clock::Clock;
 use crate::server::acl::SharedAcl;
+use crate::server::chores::Chores;
 use crate::server::engine::Engine;
 use crate::server::forward::Forwarder;
 use crate::server::forward::directory::Directory;
@@ -36,10 +38,11 @@ use crate::server::forward::sends::SendRoutes;
 use crate::server::grpc::{Grpc, GrpcBroker};
 use crate::server::http::HttpRouter;
 use crate::server::http::backup::Backups;
+use crate::server::http::maintenance::Maintenance;
 use crate::server::http::topics::{BrokerTopics, Changes, Topics};
 use crate::server::listen::Listener;
 use crate::server::peer_handshake::PeerAcceptor;
-use crate::server::replication_port;
+use crate::server::{old_passwords, replication_port};
 use crate::tls::{Connector, expiry};
 
 /// Timeout for a graceful shutdown, for store recovery after a shutdown signal, and for the first registration with a
@@ -108,6 +111,7 @@ pub(crate) struct RunningBroker {
     pub(crate) forwarder: Arc<Forwarder>,
     /// The current value of `frontDoor`, or empty.
     pub(crate) front_door: watch::Receiver<String>,
+    pub(crate) maintenance: Arc<Maintenance>,
     registered: watch::Receiver<bool>,
     file_store: store::FileStore<OsFileSystem>,
 }
@@ -241,6 +245,10 @@ impl RunningBroker {
                 config.raft.group
             )));
         }
+        if let Some(group_id) = replace::predecessor(Path::new(&config.store_dir)) {
+            config.raft.former_group_id = group_id;
+            config.takes_over |= tables.losses.is_unaccepted.is_some();
+        }
         check_promotion(&config, &tables, recovered.end.0)?;
         check_restored_users(&mut config, &tables.users)?;
         warn_of_users(&config.auth, &tables.users);
@@ -252,6 +260,7 @@ impl RunningBroker {
         let seed = u64::from_ne_bytes(random()?);
         config.raft.key_material.0 = random()?;
         config.follows_catalog = true;
+        config.checks_fences = !config.auth.authentication || config.auth.inner.is_some();
         let bound = listener.address();
         config.advertise = config.advertise.map(|configured| advertised_address(&configured, bound.port()));
         config.host = config.advertise.as_deref().and_then(|address| id_address(address, bound)).unwrap_or(bound);
@@ -259,7 +268,8 @@ impl RunningBroker {
         let handshake = replication.is_some().then(PeerAcceptor::new).transpose()?;
         let advertised = config.advertise.clone();
         let directory = Directory::of_broker(&config, tls.clone());
-        let listener = listener.with_proxies(&config.trusted_proxies).with_backups(Backups::new(&config));
+        let listener = listener.with_proxies(&config.trusted_proxies);
+        let backups = Backups::new(&config, &directory);
         let forwarder = Forwarder::for_broker(&directory, &config);
         let machine = Broker::new(config, log, recovered, tables, seed, clock.now());
         save_disk_limit(machine.config());
@@ -274,12 +284,15 @@ impl RunningBroker {
         let acl = Arc::clone(router.acl());
         let changes = Changes::default();
         let stream_changes = changes.clone();
+        let fence_reached = Arc::new(Notify::new());
+        let on_fence = Arc::clone(&fence_reached);
         let on_event = move |event: &ServerEvent| {
             log_event(event);
             match event {
                 ServerEvent::SettingsChanged { .. } => settings_tx.send_replace(()),
                 ServerEvent::Registered { .. } => drop(registered_tx.send_replace(true)),
                 ServerEvent::AccessChanged(access) => acl.set(access),
+                ServerEvent::FenceReached => on_fence.notify_one(),
                 _ => {}
             }
             stream_changes.on_event(event);
@@ -291,6 +304,8 @@ impl RunningBroker {
             expiry::report(acceptor.expiries(), Arc::downgrade(&engine));
         }
         tokio::spawn(follow_settings(Arc::downgrade(&engine), settings_changes, front_door_tx));
+        let maintenance = start_upkeep(&engine, &directory, backups, fence_reached);
+        let listener = listener.with_maintenance(Arc::clone(&maintenance));
         let grpc = GrpcBroker::new(&engine, router.acl(), &directory);
         let listener = listener.with_send_routes(SendRoutes::new(&engine, &forwarder));
         let topics = BrokerTopics::new(&engine, Arc::clone(&forwarder), changes);
@@ -314,6 +329,7 @@ impl RunningBroker {
             directory,
             forwarder,
             front_door,
+            maintenance,
             registered,
             file_store: backend,
         })
@@ -323,6 +339,16 @@ impl RunningBroker {
     /// restart it.
     pub(crate) async fn resync_requested(&self) -> Resync {
         self.broker.engine.resync_requested().await
+    }
+
+    /// Returns a function that replaces the inner credentials of the broker and of its connections to other servers.
+    pub(crate) fn credentials_setter(&self) -> impl Fn(&Credentials) + Send + use<> {
+        let engine = Arc::clone(&self.broker.engine);
+        let directory = Arc::clone(&self.directory);
+        move |credentials| {
+            engine.with_machine(|broker, _| broker.set_inner_credentials(credentials));
+            directory.set_credentials(credentials);
+        }
     }
 
     /// Waits until the broker has registered with a NameServer.
@@ -359,6 +385,24 @@ impl RunningBroker {
             "stopped before all data was flushed; acknowledged messages will be recovered on the next start".into(),
         ))
     }
+}
+
+/// Starts the tasks that serve the broker and its operator beside the clients.
+fn start_upkeep(
+    engine: &Arc<Engine<Broker<store::LogReader<OsFileSystem>>>>,
+    directory: &Arc<Directory>,
+    backups: Arc<Backups>,
+    fence_reached: Arc<Notify>,
+) -> Arc<Maintenance> {
+    let config = engine.read(|broker| broker.config().clone());
+    let cluster = config.cluster.clone();
+    let chores = Chores { engine: Arc::downgrade(engine), directory: Arc::clone(directory), cluster };
+    tokio::spawn(chores.clone().check_fences(fence_reached));
+    tokio::spawn(chores.watch_drain(config.name.clone()));
+    if config.auth.authentication {
+        tokio::spawn(old_passwords::report(Arc::downgrade(engine)));
+    }
+    Maintenance::new(&config, engine, backups)
 }
 
 /// Updates the front door's address and the store's record of the disk limit when settings change at run time.

@@ -77,7 +77,7 @@ pub(crate) fn report<M: ServerMachine>(mut expiries: watch::Receiver<Vec<Expiry>
         let entry = |it: &Expiry| {
             (format!("{}Expiry", it.kind), format!("{} {} {}", it.days_left, it.at.to_datetime().date(), it.path))
         };
-        engine.set_driver_info(expiries.iter().map(entry).collect(), metrics(expiries));
+        engine.set_driver_info(expiries.iter().map(entry).collect(), "certificates", metrics(expiries));
     };
     publish(&expiries.borrow_and_update());
     tokio::spawn(async move {

@@ -25,7 +25,7 @@ fn every_alert_rule_passes_its_unit_test() {
         let fires: BTreeSet<_> = outcomes.map(|case| items(&case["exp_alerts"]).count() > 0).collect();
         assert_eq!(fires.len(), 2, "{name} needs a test in which it fires and one in which it does not");
         assert!(
-            read(&repository().join("docs/operate/monitoring.md")).contains(&format!("`{name}`")),
+            read(&repository().join("docs/reference/metrics.md")).contains(&format!("`{name}`")),
             "{name} is undocumented"
         );
     }

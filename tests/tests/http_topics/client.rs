@@ -95,6 +95,10 @@ impl Http {
         let mut response = Response { status: head[9..12].parse().expect("a status"), head, json: Value::Null };
         let mut body = vec![0; response.header("content-length").map_or(0, |len| len.parse().expect("a length"))];
         self.reader.read_exact(&mut body).expect("the body");
+        // A batch of received messages is streamed.
+        if response.header("skylark-messages").is_some_and(|count| count != "0") {
+            body.extend(std::iter::repeat_with(|| self.read_chunk()).take_while(|chunk| !chunk.is_empty()).flatten());
+        }
         response.json = serde_json::from_slice(&body).unwrap_or_default();
         response
     }
@@ -150,6 +154,18 @@ impl Events {
     /// Reads the next event that has data, and checks its name.
     #[track_caller]
     pub fn expect(&mut self, name: &str) -> Event {
+        let event = self.next();
+        assert_eq!(event.name, name, "{event:?}");
+        event
+    }
+
+    /// Skips the events up to the next message, and returns its text body.
+    pub fn next_body(&mut self) -> String {
+        let message = std::iter::repeat_with(|| self.next()).find(|event| event.name == "message").expect("a message");
+        message.data["body"].as_str().expect("a text body").into()
+    }
+
+    fn next(&mut self) -> Event {
         let mut event = Event { name: "message".into(), ..Event::default() };
         loop {
             match self.read_line().split_once(": ") {
@@ -162,7 +178,6 @@ impl Events {
                 Some(field) => panic!("unexpected field {field:?}"),
             }
         }
-        assert_eq!(event.name, name, "{event:?}");
         event
     }
 

@@ -14,8 +14,8 @@ use crate::raft::TIMEOUT;
 /// The longest time for which a server stays down or frozen while a command waits for it.
 const OUTAGE: Duration = Duration::from_secs(6);
 /// The fields in which a real run reports its progress, or counts messages that the clients keep sending.
-const UNPREDICTED: [&str; 8] =
-    ["dryRun", "deletedOn", "resent", "retryTopics", "dismissed", "remaining", "state", "history"];
+const UNPREDICTED: [&str; 9] =
+    ["dryRun", "committed", "deletedOn", "resent", "retryTopics", "dismissed", "remaining", "state", "history"];
 
 /// A fault or mistake that accompanies a command.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -51,6 +51,7 @@ impl Trial {
         shell
             .env("PATH", format!("{}:/usr/bin:/bin", dir.path().display()))
             .env("NAMESRV_ADDR", self.servers.namesrvs());
+        self.servers.use_clock(&mut shell);
         if self.features.users {
             shell.envs([("ROCKETMQ_ACCESS_KEY", "admin"), ("ROCKETMQ_SECRET_KEY", "admin-secret")]);
         }
@@ -192,6 +193,7 @@ impl Trial {
             Mishap::PreviousRelease(node) => {
                 // That release discards the jobs that a member's filter rejects.
                 self.load.set_member_running(false);
+                self.load.ledger().lose_fences();
                 self.servers.stop(node);
                 self.servers.start_with(node, &self.servers.previous_release.clone());
                 self.wait_for_servers();

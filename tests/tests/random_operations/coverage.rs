@@ -1,7 +1,11 @@
 //! Checks that the steps draw every command that changes something.
 
-const STEPS: &str =
-    concat!(include_str!("steps/mod.rs"), include_str!("steps/brokers.rs"), include_str!("steps/settings.rs"));
+const STEPS: &str = concat!(
+    include_str!("steps/mod.rs"),
+    include_str!("steps/brokers.rs"),
+    include_str!("steps/routine.rs"),
+    include_str!("steps/settings.rs")
+);
 /// Another test checks that this page matches the binary.
 const REFERENCE: &str = include_str!("../../../docs/reference/cli.md");
 

@@ -6,6 +6,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value;
 
 use super::Trial;
+use super::servers::Role;
 use crate::http_topics::client::{get, post};
 
 pub const TOPICS: [&str; 4] = ["shop-events", "shop-orders", "shop-inbox", "shop-jobs"];
@@ -135,7 +136,18 @@ impl Trial {
             Fact::Group(group, field) => {
                 [("all".into(), text(&describe(format!("group describe {group}"))?[field]))].into()
             }
-            Fact::Setting(key) => by_broker(&describe(format!("config describe {key}"))?["settings"], "/value"),
+            Fact::Setting(key) => {
+                let mut values: BTreeMap<_, _> =
+                    by_broker(&describe(format!("config describe {key}"))?["settings"], "/value");
+                // A follower's value takes effect after an election.
+                let has_value = !values.values().any(|value| value == "default");
+                for id in self.servers.select(|node| node.role == Role::Raft && has_value) {
+                    let settings = self.query(&format!("admin getBrokerConfig -b {}", self.servers.nodes[id].address));
+                    let value = settings.stdout.lines().find_map(|line| line.strip_prefix(key)?.split_once('='));
+                    values.insert(format!("n{id}"), value.map_or(ABSENT, |(_, value)| value.trim()).into());
+                }
+                values
+            }
             Fact::Writable(broker) => {
                 let sent = self.query(&format!("produce shop-events{}", " probe".repeat(16))).stdout;
                 [(broker.clone(), sent.contains(&format!("/{broker}/")).to_string())].into()

@@ -14,8 +14,14 @@ use super::{Trial, eventually};
 /// The time for which the operator lets a problem go away by itself.
 const PATIENCE: Duration = Duration::from_secs(3);
 
+/// Every Raft group of a trial is configured with three nodes.
+pub fn check_tolerance(status: &Value) {
+    let is_tolerant = entries(&status["raftGroups"]).all(|group| group["toleratedFailures"] != 0);
+    assert!(is_tolerant || status["status"] != "healthy", "rule 7: a healthy group tolerates no failure: {status}");
+}
+
 impl Trial {
-    fn status(&self) -> Value {
+    pub(super) fn status(&self) -> Value {
         self.query(&format!("status --json --expect {}", self.servers.brokers().join(","))).json()
     }
 
@@ -64,6 +70,7 @@ impl Trial {
             if let Some((broker, _)) = self.model.losses.iter().find(|(_, is_due)| **is_due) {
                 return Err(format!("rule 1: status is healthy, and does not report the loss on {broker}"));
             }
+            check_tolerance(&status);
             self.check_facts(&status)?;
             // The operator wants no differences between the brokers.
             match entries(&status["notes"]).find(|note| text(&note["remedy"]).contains("catalog unify")) {

@@ -1,4 +1,4 @@
-//! Records what the clients have sent and received, and checks rules 1 and 5.
+//! Records what the clients have sent and received, and checks rules 1, 5 and 6.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,12 +35,23 @@ impl Sent {
 }
 
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub struct Ledger {
     /// Whether the current step includes a crash or a mistake, so that sends may fail.
     pub is_unplanned: bool,
     /// Whether the current step moves keys without keeping their order, or loses some of their messages.
     pub may_reorder: bool,
+    /// Whether the servers' clocks are ahead of the clients', so that messages expire, and delays seem to be over.
+    pub is_clock_ahead: bool,
+    /// Whether the consumer of a replay has closed.
+    pub has_replay_ended: bool,
     step: usize,
+    /// The steps in which keys may have moved without a fence, so that a replay cannot keep their order.
+    unfenced_steps: BTreeSet<usize>,
+    /// The bodies that the current replay has delivered, in order.
+    replayed: Vec<String>,
+    /// For each reader that has opened at the end, the number of messages that were acknowledged before.
+    tails: Vec<usize>,
     sent: Vec<Sent>,
     /// The Unix time of each first delivery in ms, by client and body.
     received: BTreeMap<String, BTreeMap<String, u64>>,
@@ -55,9 +66,28 @@ pub struct Ledger {
 
 impl Ledger {
     pub fn begin_step(&mut self, number: usize) {
+        if self.may_reorder {
+            self.lose_fences();
+        }
         self.step = number;
         self.is_unplanned = false;
         self.may_reorder = false;
+    }
+
+    /// Records that keys may move without a fence in this step, or in the next one while routes are outdated.
+    pub fn lose_fences(&mut self) {
+        self.unfenced_steps.extend([self.step, self.step + 1]);
+    }
+
+    pub fn begin_replay(&mut self) {
+        if self.may_reorder {
+            self.lose_fences();
+        }
+        self.replayed.clear();
+    }
+
+    pub fn begin_tail(&mut self) {
+        self.tails.push(self.sent.len());
     }
 
     pub fn sent_count(&self) -> usize {
@@ -68,6 +98,7 @@ impl Ledger {
         let text = |name: &str| event[name].as_str().unwrap_or_default();
         let body = text("body");
         let client = text("client");
+        self.has_replay_ended |= text("kind") == "replay ended";
         let [sender, kind, key, number] = body.split(' ').collect::<Vec<_>>()[..] else { return };
         match text("kind") {
             "acked" => self.sent.push(Sent {
@@ -85,6 +116,12 @@ impl Ledger {
                     self.violations
                         .add("rule 5: a planned operation failed a send", [format!("{body}: {}", text("error"))]);
                 }
+            }
+            "replayed" => self.replayed.push(body.into()),
+            "tail" => {
+                let earlier = &self.sent[..self.tails[event["tail"].as_u64().expect("a number") as usize]];
+                let earlier = earlier.iter().filter(|sent| kind == "plain" && sent.body == body).map(Sent::describe);
+                self.violations.add("rule 6: a reader got a message from before its start", earlier);
             }
             _ if self.received_at(client, body).is_some() => {}
             _ => {
@@ -148,7 +185,7 @@ impl Ledger {
         for (sent, client) in self.sent[..end].iter().flat_map(|sent| CLIENTS.map(|client| (sent, client))) {
             let case = || [format!("{client}: {}", sent.describe())];
             match self.received_at(client, &sent.body) {
-                Some(at) if sent.kind() == "delayed" && at < sent.since + DELAY_MS => {
+                Some(at) if sent.kind() == "delayed" && at < sent.since + DELAY_MS && !self.is_clock_ahead => {
                     violations.add("rule 1: a delayed message arrived early", case());
                 }
                 None if sent.is_destroyed => {}
@@ -159,16 +196,41 @@ impl Ledger {
         if violations.is_empty() { Ok(()) } else { Err(violations.to_string()) }
     }
 
-    /// Checks that a new reader has found the first `end` messages. A drain gives up the consumed messages of topics
-    /// without a retention, except in lite topics.
+    /// Checks that a new reader has found the first `end` messages.
     pub fn check_history(&self, end: usize, found: &BTreeSet<&str>, has_retention: bool) -> Result<(), String> {
+        self.check_found(self.sent[..end].iter(), found, has_retention)
+    }
+
+    /// A topic without a retention gives up its consumed messages when days pass. A drain does too, except in lite topics.
+    fn check_found<'a>(
+        &self,
+        expected: impl Iterator<Item = &'a Sent>,
+        found: &BTreeSet<&str>,
+        has_retention: bool,
+    ) -> Result<(), String> {
         let mut violations = Violations::default();
-        for sent in self.sent[..end].iter().filter(|sent| !sent.is_destroyed && !found.contains(&*sent.body)) {
-            if has_retention || !sent.is_drained || sent.kind() == "lite" {
+        for sent in expected.filter(|sent| !sent.is_destroyed && !found.contains(&*sent.body)) {
+            if has_retention || !self.is_clock_ahead && (!sent.is_drained || sent.kind() == "lite") {
                 violations.add("rule 1: a retained message is not readable", [sent.describe()]);
             }
         }
         violations.is_empty().then_some(()).ok_or_else(|| violations.to_string())
+    }
+
+    /// Checks that a replay has reached message `end`. Panics if it has delivered the messages of a key out of order.
+    pub fn check_replay(&self, end: usize, has_retention: bool) -> Result<(), String> {
+        let steps: BTreeMap<_, _> = self.sent.iter().map(|sent| (&*sent.body, sent.step)).collect();
+        let mut found = BTreeSet::new();
+        let mut highest = BTreeMap::new();
+        for body in self.replayed.iter().filter(|body| found.insert(&***body) && !body.starts_with("java")) {
+            let Some(step) = steps.get(&**body).filter(|step| !self.unfenced_steps.contains(step)) else { continue };
+            let (key, number) = body.rsplit_once(' ').expect("a number");
+            let number: u64 = number.parse().expect("a number");
+            let last = highest.entry((key, self.unfenced_steps.range(..step).count())).or_insert(number);
+            assert!(*last <= number, "rule 6: a replay delivered {body} (step {step}) after {last}");
+            *last = number;
+        }
+        self.check_found(self.sent[..end].iter().filter(|sent| sent.kind() == "keyed"), &found, has_retention)
     }
 
     pub fn assert_no_violations(&self) {

@@ -70,6 +70,24 @@ impl Load {
         self.call(if is_running { "startMember" } else { "stopMember" });
     }
 
+    /// Reads the keyed topic with the ordered group `shop-replay`, up to the messages that are acknowledged now.
+    pub fn replay(&self, has_retention: bool) {
+        let end = self.ledger().sent_count();
+        self.ledger().begin_replay();
+        self.call("startReplay");
+        eventually(|| self.ledger().check_replay(end, has_retention));
+        self.call("stopReplay");
+        eventually(|| {
+            std::mem::take(&mut self.ledger().has_replay_ended).then_some(()).ok_or("the replay runs on".into())
+        });
+    }
+
+    /// Opens another HTTP stream at the end of a topic.
+    pub fn open_tail(&self) {
+        self.ledger().begin_tail();
+        self.call("openTail");
+    }
+
     fn call(&self, method: &str) {
         let mut stdin = self.processes.0[0].stdin.as_ref().expect("stdin is piped");
         writeln!(stdin, "{method}").expect("Node.js is running");

@@ -1,5 +1,6 @@
 //! The server processes of a trial. Each keeps its address and its directory across restarts.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
@@ -11,6 +12,8 @@ use crate::front_door::USERS;
 
 const LOOPBACK: &str = "127.0.0.1";
 pub const MAX_LOG_BYTES: usize = 32 << 20;
+/// The `fileReservedTime` of a trial whose files set it.
+pub const FILE_HOURS: &str = "720";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
@@ -28,7 +31,13 @@ pub struct Node {
     pub address: String,
     replication_port: u16,
     process: Option<Server>,
-    is_removed: bool,
+    /// The `dLegerPeers` of the node's last start as a member.
+    peers: Option<String>,
+    /// Whether the node is no part of the cluster, although it may run.
+    pub is_removed: bool,
+    /// Whether the node was removed for good, so that no step brings it back.
+    is_discarded: bool,
+    pub has_older_file: bool,
 }
 
 pub struct Servers {
@@ -37,8 +46,13 @@ pub struct Servers {
     pub dir: TempDir,
     /// The binary under test stands in for the previous release in the short form.
     pub previous_release: PathBuf,
+    /// Whether that release is the one under test, which shows which of its faults the test finds.
+    pub is_previous_release: bool,
+    /// The offset of the clocks, if the trial can change it.
+    pub days_ahead: Option<usize>,
     settings: String,
     broker_settings: String,
+    file_setting: String,
     started: Instant,
 }
 
@@ -54,12 +68,22 @@ impl Servers {
         let limit = if features.retention { MAX_LOG_BYTES } else { 0 };
         let mut servers = Self {
             nodes: Vec::new(),
+            is_previous_release: previous_release == Some(binary()),
+            days_ahead: None,
+            file_setting: if features.file_setting {
+                format!("fileReservedTime={FILE_HOURS}\n")
+            } else {
+                String::new()
+            },
             previous_release: previous_release.unwrap_or_else(binary),
             settings: format!("{users}tls.server.mode=permissive\n{tls}"),
             broker_settings: format!("mappedFileSizeCommitLog=2097152\nmaxLogBytes={limit}\n"),
             started: Instant::now(),
             dir,
         };
+        if features.days {
+            servers.set_days_ahead(0);
+        }
         servers.add_and_start("", &vec![Role::Namesrv; features.namesrvs]);
         servers
     }
@@ -67,6 +91,46 @@ impl Servers {
     /// Prints a line of the transcript, which the test runner shows after a failure.
     pub fn log(&self, line: &str) {
         println!("{:>6.1} s  {line}", self.started.elapsed().as_secs_f32());
+    }
+
+    /// Sets the wall clocks of all servers and commands, which follow within a second.
+    pub fn set_days_ahead(&mut self, days: usize) {
+        self.log(&format!("# set the clocks {days} days ahead"));
+        self.days_ahead = Some(days);
+        fs::write(self.dir.join("clock.new"), format!("+{days}d")).expect("write the offset");
+        fs::rename(self.dir.join("clock.new"), self.dir.join("clock")).expect("replace the offset");
+    }
+
+    pub fn use_clock(&self, command: &mut Command) {
+        if self.days_ahead.is_some() {
+            // The dynamic linker expands $LIB.
+            command.env("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1");
+            command.env("FAKETIME_TIMESTAMP_FILE", self.dir.join("clock")).env("FAKETIME_CACHE_DURATION", "1");
+            command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1").env("NO_FAKE_STAT", "1");
+        }
+    }
+
+    /// Returns the line of the settings that has the inner credentials.
+    pub fn inner_credentials(&self) -> String {
+        self.settings.lines().find(|line| line.starts_with("innerClient")).expect("the trial has users").into()
+    }
+
+    /// Edits the file of a running node.
+    pub fn replace_in_file(&self, id: usize, old: &str, new: &str) {
+        let path = self.dir.join(&format!("n{id}.conf"));
+        fs::write(&path, fs::read_to_string(&path).expect("read the file").replace(old, new)).expect("write the file");
+    }
+
+    /// Edits the settings of all later starts.
+    pub fn replace_in_settings(&mut self, old: &str, new: &str) {
+        self.settings = self.settings.replace(old, new);
+    }
+
+    /// Adds a node that has a broker's name, but is no part of the cluster.
+    pub fn add_outsider(&mut self, broker: &str, role: Role) -> usize {
+        let id = self.add(broker, role);
+        self.discard(id);
+        id
     }
 
     pub fn add(&mut self, broker: &str, role: Role) -> usize {
@@ -78,7 +142,10 @@ impl Servers {
             address,
             replication_port,
             process: None,
+            peers: None,
             is_removed: false,
+            is_discarded: false,
+            has_older_file: false,
         });
         self.nodes.len() - 1
     }
@@ -93,6 +160,16 @@ impl Servers {
     pub fn remove(&mut self, id: usize) {
         self.kill(id);
         self.nodes[id].is_removed = true;
+    }
+
+    pub fn discard(&mut self, id: usize) {
+        self.remove(id);
+        self.nodes[id].is_discarded = true;
+    }
+
+    /// Returns the nodes that were once part of the cluster.
+    pub fn removed(&self) -> Vec<usize> {
+        (0..self.nodes.len()).filter(|&id| self.nodes[id].is_removed && !self.nodes[id].is_discarded).collect()
     }
 
     pub fn select(&self, is_selected: impl Fn(&Node) -> bool) -> Vec<usize> {
@@ -137,7 +214,11 @@ impl Servers {
     }
 
     fn run(&mut self, id: usize, program: &Path, flags: &[&str]) {
-        let Node { role, broker, address, replication_port, .. } = &self.nodes[id];
+        if !self.nodes[id].is_removed {
+            let peers: Vec<_> = self.replicas(&self.nodes[id].broker).into_iter().map(|id| self.peer(id)).collect();
+            self.nodes[id].peers = Some(peers.join(";"));
+        }
+        let Node { role, broker, address, replication_port, peers, has_older_file, .. } = &self.nodes[id];
         let release = if program == binary() { "" } else { ", with the previous release" };
         self.log(&format!("# start n{id}: {role:?} {broker} at {address}{release}"));
         let replication = match role {
@@ -145,7 +226,7 @@ impl Servers {
             Role::Master => format!("haSlaves={LOOPBACK}\nhaListenPort={replication_port}"),
             Role::Slave => "brokerRole=SLAVE\nbrokerId=1".into(),
             Role::Raft => {
-                let peers = self.replicas(broker).iter().map(|&id| self.peer(id)).collect::<Vec<_>>().join(";");
+                let peers = peers.clone().unwrap_or_else(|| self.peer(id));
                 format!("enableDLegerCommitLog=true\ndLegerGroup={broker}\ndLegerPeers={peers}\ndLegerSelfId=n{id}")
             }
         };
@@ -155,8 +236,9 @@ impl Servers {
             (
                 "broker",
                 format!(
-                    "{}brokerName={broker}\nnamesrvAddr={}\n{replication}\n",
+                    "{}{}brokerName={broker}\nnamesrvAddr={}\n{replication}\n",
                     self.broker_settings,
+                    if *has_older_file { "" } else { &self.file_setting },
                     self.namesrvs()
                 ),
             )
@@ -164,6 +246,7 @@ impl Servers {
         let mut command =
             Server::configured(Command::new(program), &self.dir, kind, &format!("n{id}"), &(own + &self.settings));
         command.args(["--listen", address]).args(flags).env("SKYLARK_LOG", "info");
+        self.use_clock(&mut command);
         self.nodes[id].process = Some(Server::run_with_log(self.dir.join(&format!("n{id}.log")), &mut command));
     }
 

@@ -12,7 +12,12 @@ pub(super) async fn change(operation: &str, args: Args<'_>, invocation: &dyn Fn(
     let user = args.text("username");
     let cmd = invocation();
     let text = |key| args.0[key].as_str();
-    let settings = UserSettings { password: text("password"), kind: text("userType"), status: text("userStatus") };
+    let settings = UserSettings {
+        password: text("password"),
+        kind: text("userType"),
+        status: text("userStatus"),
+        overlap_ms: None,
+    };
     let change = match operation {
         "createUser" => Some(UserChange::Create(settings)),
         "updateUser" => Some(UserChange::Update(settings)),

@@ -142,7 +142,7 @@ pub(super) const SUITES: &[Suite] = &[
     suite("operations", "random commands and mistakes of an operator, on real processes", |project, run| {
         run.modules(project, OPERATIONS)
     })
-    .needs(&[Tool::Java, Tool::Node], &[Build::Nextest, Build::Server, Build::Package])
+    .needs(&[Tool::Java, Tool::Node, Tool::Host], &[Build::Nextest, Build::Server, Build::Package])
     .runs(Schedule::Shared),
     suite("go", "the official Go client", |project, run| run.modules(project, "go"))
         .needs(&[Tool::Go], BLACK_BOX)

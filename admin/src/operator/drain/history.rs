@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - The copy starts when the source is sealed and its groups have finished, so they can skip all of it.
-//! - Clients see the copy only after the source is retired.
+//! - Clients see the copy only after the drain is committed, and the source leaves the routes after that.
 //! - The last copy in a queue names its original, so the target's log is the only record of the progress.
 
 use skylark_core::ids::LogPos;
@@ -21,11 +21,12 @@ use skylark_core::wire::types::TopicConfig;
 use super::survey::{DrainSurvey, Master};
 use super::{Drain, DrainHost};
 use crate::operator::retention::has_history;
-use crate::operator::{Broker, Cluster, Result, parse_records};
+use crate::operator::{Broker, Cluster, Result, join_all, parse_records};
 use crate::{CommandError, pluralize};
 
 /// The offset with which a cursor leaves out a queue.
 const PAST_END: u64 = i64::MAX as u64;
+const CONCURRENT_TOPICS: usize = 16;
 
 /// The copy of one source queue.
 struct QueueCopy {
@@ -50,8 +51,7 @@ impl<H: DrainHost> Drain<'_, H> {
         let source = &survey.source.broker;
         for config in survey.topics().filter(|config| has_history(config)) {
             let topic = &*config.name;
-            let queues = self.cluster.topic_queues(source, topic).await?.into_iter();
-            let queues: Vec<_> = queues.map(|(id, at)| (id as u32, at.min as u64..at.max as u64)).collect();
+            let queues = self.history_ranges(source, config).await?;
             let ends = queues.iter().filter(|(_, range)| !range.is_empty()).map(|(queue_id, range)| GroupPosition {
                 group: DRAIN_GROUP.into(),
                 offset: range.end,
@@ -65,8 +65,13 @@ impl<H: DrainHost> Drain<'_, H> {
             let target = survey.history_target(topic)?;
             let broker = source.name.clone();
             let since = TopicPolicy::of(&config.attributes).arrived_at;
-            let expect =
-                DrainStep { action: DrainAction::ExpectHistory, broker, since, topic: topic.into(), ..ends.clone() };
+            let expect = DrainStep {
+                attributes: config.attributes.clone(),
+                broker,
+                offsets: ends.offsets.clone(),
+                since,
+                ..DrainStep::new(DrainAction::ExpectHistory, topic)
+            };
             self.cluster.run_drain_step(&target.broker, &expect).await?;
             let total = queues.iter().map(|(_, range)| range.end.saturating_sub(range.start)).sum();
             let mut copies = self.resume_copies((source, &target.broker), topic, &queues.into_iter().collect()).await?;
@@ -77,6 +82,22 @@ impl<H: DrainHost> Drain<'_, H> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the offsets to copy from each queue, which include the messages that are only recoverable.
+    async fn history_ranges(&self, source: &Broker, config: &TopicConfig) -> Result<Vec<(u32, std::ops::Range<u64>)>> {
+        let is_recoverable = TopicPolicy::of(&config.attributes).recovery.is_some();
+        let mut ranges = Vec::new();
+        for (id, served) in self.cluster.topic_queues(source, &config.name).await? {
+            let mut start = served.min;
+            if is_recoverable && start > 0 {
+                let page = self.read_at(source, &config.name, id as u32, 0).await?;
+                let first = parse_records(&page)?.into_iter().find(|record| record.queue_id == id);
+                start = first.map_or(start, |record| record.queue_offset.min(start));
+            }
+            ranges.push((id as u32, start as u64..served.max as u64));
+        }
+        Ok(ranges)
     }
 
     /// Returns the state of each incoming queue, by the ID of its source queue.
@@ -218,16 +239,19 @@ impl QueueCopy {
 }
 
 impl Cluster {
-    /// Makes the history that has moved from the retired broker `source` readable.
+    /// Makes the history that has moved from the broker `source` readable.
     pub(crate) async fn adopt_histories(&self, source: &str) -> Result<()> {
         for broker in self.brokers().into_iter().filter(|broker| broker.name != source) {
             let mut topics = self.cmd.topic_configs(&broker.address).await?;
             topics.retain(|topic| IncomingQueue::list(&topic.attributes).any(|queue| queue.source == source));
-            for topic in topics {
-                // The offsets must be durable before the queues are readable.
+            for topics in topics.chunks(CONCURRENT_TOPICS) {
+                // The offsets must be durable before the queues are readable. Concurrent steps share one save.
                 for action in [DrainAction::SkipHistory, DrainAction::AdoptHistory] {
-                    let step = DrainStep { broker: source.into(), ..DrainStep::new(action, &topic.name) };
-                    self.run_drain_step(broker, &step).await?;
+                    let steps = topics.iter().map(async |topic| {
+                        let step = DrainStep { broker: source.into(), ..DrainStep::new(action, &topic.name) };
+                        self.run_drain_step(broker, &step).await
+                    });
+                    join_all(steps).await.into_iter().try_for_each(|result| result.map(drop))?;
                 }
             }
         }

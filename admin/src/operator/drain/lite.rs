@@ -57,6 +57,12 @@ impl<H: DrainHost> Drain<'_, H> {
                 Some(since) => since,
                 None => self.survey().await?.source.home_since(topic).unwrap_or(0),
             };
+            // The source refuses this if the pause has ended meanwhile, and afterward refuses to end it.
+            if survey.source.status.is_committed.is_some() {
+                let commit =
+                    DrainStep { broker: target.name.clone(), ..DrainStep::new(DrainAction::CommitLite, topic) };
+                self.cluster.run_drain_step(source, &commit).await?;
+            }
             self.switch_home((source, target), topic, since - 1).await?;
         }
         Ok(())
@@ -114,17 +120,24 @@ impl<H: DrainHost> Drain<'_, H> {
         }
     }
 
-    /// Completes an interrupted move if the target has become the home, and otherwise resumes the sends.
+    /// Completes an interrupted move if it is committed, and otherwise resumes the sends.
     pub(super) async fn end_lite_pause(&self, survey: &DrainSurvey) -> Result<()> {
         let source = &survey.source.broker;
         let parent = &survey.source.status.paused;
         if parent.is_empty() {
             return Ok(());
         }
-        match survey.home(parent).filter(|home| home.broker != *source) {
-            Some(home) => self.switch_home((source, &home.broker), parent, home.home_since(parent).unwrap_or(0)).await,
-            None => self.step(source, DrainAction::PauseLite, "").await,
+        if let Some(home) = survey.home(parent).filter(|home| home.broker != *source) {
+            return self.switch_home((source, &home.broker), parent, home.home_since(parent).unwrap_or(0)).await;
         }
+        let next_home = &survey.source.status.next_home;
+        if let Some(target) = survey.others.iter().find(|it| it.broker.name == *next_home) {
+            let since = survey.source.home_since(parent).unwrap_or(0);
+            return self.switch_home((source, &target.broker), parent, since - 1).await;
+        }
+        // Any next home has been retired.
+        let resume = DrainStep { broker: next_home.clone(), ..DrainStep::new(DrainAction::PauseLite, "") };
+        self.cluster.run_drain_step(source, &resume).await.map(drop)
     }
 
     /// NameServers choose the broker with the lowest `since`, so the home changes with the first of the two steps.

@@ -49,6 +49,8 @@ pub trait DrainHost {
 #[derive(Clone, Debug, Default)]
 pub struct DrainReport {
     pub state: DrainState,
+    /// Whether the drain can no longer be undone, although it is unfinished.
+    pub is_committed: bool,
     pub obligations: Vec<Obligation>,
     /// Each topic that no other active broker has, with the broker that gets it.
     pub new_placements: Vec<(String, String)>,
@@ -81,6 +83,7 @@ impl<H: DrainHost> Drain<'_, H> {
         let history = history.map(|it| Ok((survey.history_target(&it.topic)?.broker.name.clone(), it)));
         Ok(DrainReport {
             state: survey.source.status.state,
+            is_committed: survey.source.status.is_committed == Some(true),
             obligations,
             new_placements: sole.collect::<Result<_>>()?,
             history: history.collect::<Result<_>>()?,
@@ -124,11 +127,18 @@ impl<H: DrainHost> Drain<'_, H> {
             if !obligations.iter().all(moves_as_history) {
                 return Ok(Some(obligations));
             }
-            self.move_histories(&survey).await?;
+            if survey.source.status.is_committed != Some(true) {
+                self.move_histories(&survey).await?;
+            }
             self.host.sleep(READER_GRACE_MS).await;
             self.copy_start_offsets(&survey).await?;
             let successor = Some(&*survey.target("")?.broker.name);
             self.cluster.hand_over_catalog(self.broker, successor).await?.inspect(|note| self.host.report(note));
+            // The source serves its history until the other brokers do.
+            if survey.source.status.is_committed.is_some() {
+                self.step(source, DrainAction::Commit, "").await?;
+                self.cluster.adopt_histories(self.broker).await?;
+            }
             self.step(source, DrainAction::Retire, "").await?;
         }
         self.cluster.wait_until_unregistered(self.broker, self.host).await?;
@@ -195,7 +205,13 @@ impl<H: DrainHost> Drain<'_, H> {
             let name = self.broker;
             return Err(CommandError::Usage(format!("{name} is already retired; start a broker with an empty store")));
         }
-        self.survey().await.map(drop)
+        if self.survey().await?.source.status.is_committed == Some(true) {
+            let name = self.broker;
+            return Err(CommandError::Usage(format!(
+                "the other brokers may already serve the history of {name}; finish the drain with `skylark drain {name}`"
+            )));
+        }
+        Ok(())
     }
 
     /// Ends the pause of lite topics, and delivers the messages in transit. Call this after an interrupted round. Returns

@@ -23,6 +23,8 @@ pub struct Observations {
     pub loads_left: usize,
     /// The groups with HTTP workers, each with the time by which a live worker receives again.
     pub workers: OrdMap<String, Instant>,
+    /// The time of the last request that drove a drain.
+    pub drain_driven_at: Option<Instant>,
 }
 
 #[derive(Debug)]

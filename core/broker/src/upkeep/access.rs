@@ -6,6 +6,7 @@ use skylark_core::auth::AccessControl;
 use skylark_core::ids::ConnId;
 use skylark_core::output::{Output, ServerEvent};
 use skylark_core::prelude::*;
+use skylark_core::wire::sign::Credentials;
 use skylark_store::Store;
 
 use crate::Broker;
@@ -35,6 +36,13 @@ impl<S: Store> Broker<S> {
                 }
             }
         }
+    }
+
+    /// Replaces `innerClientAuthenticationCredentials`.
+    pub fn set_inner_credentials(&mut self, credentials: &Credentials) {
+        self.config.auth.inner = Some(credentials.clone());
+        AccessControl::set_inner(&mut self.tables.access, credentials);
+        self.publish_access_control();
     }
 
     pub(crate) fn publish_access_control(&mut self) {

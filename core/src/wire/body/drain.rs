@@ -36,6 +36,8 @@ crate::named_enum! {
         Seal = "seal",
         /// Moves some delay-level and timer messages to the drain topic.
         Export = "export",
+        /// Makes the drain irreversible if the broker owes nothing but the history that has moved.
+        Commit = "commit",
         /// Retires the broker if it owes nothing.
         Retire = "retire",
         /// Retires the broker whatever it owes.
@@ -43,10 +45,13 @@ crate::named_enum! {
         Cancel = "cancel",
         /// Prepares to receive the lite topics of `topic`.
         ExpectLite = "expectLite",
-        /// Stops the sends to the lite topics of `topic`, and their pops. An empty `topic` ends the pause.
+        /// Stops the sends to the lite topics of `topic`, and their pops. An empty `topic` ends the pause. After
+        /// [`Self::CommitLite`], the step must name the same `broker`.
         PauseLite = "pauseLite",
         /// Returns the [`Self::SetOffsets`] step for a page of the lite topics of `topic`, starting at `cursor`.
         ListLite = "listLite",
+        /// Records that `broker` has the paused lite topics of `topic`, so that an interrupted move must be completed.
+        CommitLite = "commitLite",
         /// Becomes the home of the lite topics of `topic`, with the time `since`.
         AdoptLite = "adoptLite",
         /// Stops being the home of the lite topics of `topic`.
@@ -105,7 +110,11 @@ objects! {
         cluster: String = "cluster",
         /// The brokers whose lite topics this one has adopted.
         former_homes: Vec<String> = "formerHomes",
+        /// Whether [`DrainAction::Commit`] has run. `None` if the broker's release has no commit steps.
+        is_committed: Option<bool> = "committed",
         log_end: u64 = "logEnd",
+        /// The broker that [`DrainAction::CommitLite`] has named, or empty.
+        next_home: String = "nextHome",
         /// Empty if the request had no body.
         obligations: Vec<Obligation> = "obligations",
         /// The parent whose lite topics are paused, or empty.
@@ -134,7 +143,9 @@ objects! {
     /// The body of `RUN_DRAIN_STEP`. Each action uses only some fields.
     DrainStep {
         action: DrainAction = "action",
-        /// The former home, or the source of a history.
+        /// The attributes that the topic of a history has on its source.
+        attributes: Vec<(String, String)> = "attributes",
+        /// The former or next home, or the source of a history.
         broker: String = "broker",
         cursor: Option<u64> = "cursor",
         /// The lowest offset at which a new lite topic of `topic` may start.

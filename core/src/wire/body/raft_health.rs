@@ -29,6 +29,8 @@ pub struct MemberHealth {
     pub last_contact_ms: Option<u64>,
     /// The number of log bytes that the member has not acknowledged. Only the leader knows this.
     pub lag_bytes: Option<u64>,
+    /// Whether the member does not vote yet, which the state of an unreachable one does not show.
+    pub is_learner: bool,
 }
 
 crate::named_enum! {
@@ -55,6 +57,7 @@ impl RaftHealth {
                 o.str("address", &member.address);
                 o.str("state", member.state.name());
                 o.put("lastContactMs", &member.last_contact_ms);
+                o.put("learner", &member.is_learner.then_some(true));
                 o.put("lagBytes", &member.lag_bytes);
             });
         });

@@ -123,6 +123,16 @@ members!(RaftMeta, Self::default(), {
 codecs!(RaftMeta);
 
 impl RaftMeta {
+    /// Returns the ID of the group that the member `founder` continues alone. Former members can recognize it.
+    pub fn successor_id(group_id: u64, founder: u64) -> u64 {
+        group_id.wrapping_add(founder).max(1)
+    }
+
+    /// Returns whether `founder` has continued the group `former` as the group `later`.
+    pub fn is_successor(later: u64, former: u64, founder: u64) -> bool {
+        former != 0 && later != former && later == Self::successor_id(former, founder)
+    }
+
     /// Encodes `replica.json`.
     pub fn to_file(&self) -> Vec<u8> {
         json::pretty(&self.encode())

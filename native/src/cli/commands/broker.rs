@@ -5,11 +5,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
+use skylark_core::config::BrokerConfig;
+use skylark_core::wire::sign::Credentials;
 use skylark_tools::shutdown::ShutdownSignal;
 use skylark_tools::terminal::CommandError;
 use tokio::runtime::Runtime;
 
 use crate::cli::front_door;
+use crate::cli::peers::Peers;
+use crate::cli::reload::follow_credentials;
 use crate::cli::restart::Restart;
 use crate::cli::serve::{self, ServeArgs, connect_address};
 use crate::cli::settings::SettingsArgs;
@@ -45,7 +49,7 @@ pub(crate) struct Broker {
 
 /// The addresses that the broker reuses when it restarts within the same process.
 #[derive(Debug, Default)]
-struct Bound {
+pub(super) struct Bound {
     /// The listen address and replication port. `None` before the first start.
     ports: Option<(SocketAddr, u16)>,
     front_door: Option<SocketAddr>,
@@ -61,9 +65,34 @@ impl Broker {
     }
 
     async fn serve(mut self, restart: &mut Restart, bound: &mut Bound) -> Result<(), CommandError> {
-        let mut shutdown = ShutdownSignal::install()?.or_stdin_eof(self.server.attached)?;
+        let shutdown = ShutdownSignal::install()?.or_stdin_eof(self.server.attached)?;
         self.settings.set_listen_address(self.listen, "--listen");
-        let mut config = self.settings.load()?;
+        let config = self.settings.load()?;
+        restart.change_store(&config.store_dir)?;
+        let reload = self.settings.reloader();
+        let process = BrokerProcess { server: self.server, www: self.www, peers: None, shutdown };
+        process.serve(config, move || reload()?.auth.inner, restart, bound).await
+    }
+}
+
+/// A process that runs a broker and no NameServer.
+pub(super) struct BrokerProcess {
+    pub(super) server: ServeArgs,
+    pub(super) www: Option<PathBuf>,
+    /// Set if the settings derive from `peers`.
+    pub(super) peers: Option<Peers>,
+    pub(super) shutdown: ShutdownSignal,
+}
+
+impl BrokerProcess {
+    /// `read_credentials` returns the inner credentials that the settings have now.
+    pub(super) async fn serve(
+        mut self,
+        mut config: BrokerConfig,
+        read_credentials: impl Fn() -> Option<Credentials> + Clone + Send + 'static,
+        restart: &mut Restart,
+        bound: &mut Bound,
+    ) -> Result<(), CommandError> {
         config.validate().map_err(|message| CommandError::Usage(message.into()))?;
         if let Some((address, replication)) = bound.ports {
             config.listen_ip = address.ip();
@@ -85,7 +114,9 @@ impl Broker {
         let connector = Connector::new(&config.tls_client)?;
         let address = listener.address();
         restart.resync_store(&config.store_dir)?;
-        let opened = startup::open_store(&config, &mut shutdown).await?;
+        let opened = startup::open_store(&config, &mut self.shutdown).await?;
+        self.peers.inspect(|peers| peers.save_id(&config));
+        let inner = config.auth.inner.clone();
         let acl = startup::initial_acl(&config.auth, opened.users())?;
         let rotate_token = self.server.new_token && !restart.has_run;
         let token = load_token(Some(Path::new(&config.store_dir)), rotate_token, config.auth.authentication)?;
@@ -94,6 +125,7 @@ impl Broker {
         let router = Arc::new(router.with_advertised(config.advertise.as_deref()).with_acl(&acl));
         bound.ports = Some((address, config.ha_port));
         let running = RunningBroker::start(config, opened, listener, replication, router, connector)?;
+        tokio::spawn(follow_credentials(inner, read_credentials, acl, running.credentials_setter()));
         let summary = running.summary.clone();
         let assets = self.www.map_or(Assets::Embedded, Assets::Dir);
         let door = door.map(|door| front_door::start(door, &running, &token, &self.server, assets));
@@ -109,6 +141,6 @@ impl Broker {
                 "The broker is listening on {address} ({summary}){door}. Press Ctrl-C to stop."
             ));
         }
-        restart.serve_until_stopped(&running, &mut shutdown, async {}).await
+        restart.serve_until_stopped(&running, &mut self.shutdown, async {}).await
     }
 }

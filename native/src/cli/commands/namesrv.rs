@@ -11,6 +11,7 @@ use skylark_tools::shutdown::ShutdownSignal;
 use skylark_tools::terminal::CommandError;
 
 use crate::cli::args::relay::RelayArgs;
+use crate::cli::reload::follow_credentials;
 use crate::cli::serve::{self, ServeArgs, connect_address, playground_url};
 use crate::cli::settings::SettingsArgs;
 use crate::cli::settings::schema::NamesrvSchema;
@@ -72,7 +73,18 @@ impl Namesrv {
         let url =
             playground_url(&connect_address(address).to_string(), config.tls.mode, &token, config.auth.authentication);
         let listener = listener.with_proxies(&config.trusted_proxies);
+        let inner = config.auth.inner.clone();
         let engine = start_namesrv(config, store, Arc::clone(&router))?;
+        let reload = self.settings.reloader();
+        let namesrv = Arc::clone(&engine);
+        tokio::spawn(follow_credentials(
+            inner,
+            move || reload()?.auth.inner,
+            Arc::clone(&acl),
+            move |credentials| {
+                namesrv.with_machine(|namesrv, _| namesrv.set_inner_credentials(credentials));
+            },
+        ));
         if let Some(acceptor) = listener.tls() {
             expiry::report(acceptor.expiries(), Arc::downgrade(&engine));
         }

@@ -15,7 +15,7 @@ use skylark_core::config::{BrokerConfig, Role};
 use skylark_core::settings::{ClientAuth, TlsClient, TlsMode};
 use skylark_core::wire::sign::Credentials;
 use skylark_file_store::NamesrvStore;
-use skylark_namesrv::NamesrvConfig;
+use skylark_namesrv::{NameServer, NamesrvConfig};
 use skylark_tools::args::cluster::DEFAULT_NAMESRV;
 use skylark_tools::bridge_driver::{Access, Dialer};
 use skylark_tools::random::random_hex;
@@ -24,16 +24,19 @@ use skylark_tools::terminal::CommandError;
 use tokio::runtime::Runtime;
 use tracing::warn;
 
+use super::broker::{Bound, BrokerProcess};
 use crate::cli::args::grpc_port::GrpcPortArgs;
 use crate::cli::args::relay::RelayArgs;
 use crate::cli::peers::Peers;
+use crate::cli::reload::follow_credentials;
 use crate::cli::restart::Restart;
 use crate::cli::serve::{self, ServeArgs, connect_address, playground_url};
-use crate::cli::settings::SettingsArgs;
 use crate::cli::settings::bridge::PreparedBridge;
 use crate::cli::settings::schema::UpSchema;
+use crate::cli::settings::{Resolved, SettingsArgs};
 use crate::cli::token::load_token;
 use crate::cli::{cluster_access, front_door};
+use crate::server::engine::Engine;
 use crate::server::forward::Forwarder;
 use crate::server::forward::directory::Directory;
 use crate::server::forward::namesrv::NamesrvRelay;
@@ -50,6 +53,7 @@ use crate::tls::Connector;
 #[derive(Clone, Debug, Args)]
 #[command(
     after_help = "Examples:\n  skylark up --dir ./data\n  skylark up --peers 10.0.0.1,10.0.0.2,10.0.0.3 --insecure\n  \
+    skylark up --peers 10.0.0.4,10.0.0.5,10.0.0.6 --join 10.0.0.1,10.0.0.2,10.0.0.3 --name broker-b --insecure\n  \
     skylark up --namesrv 127.0.0.1:0 --broker 127.0.0.1:0 --json\n  \
     skylark up --bridge-name shop-17 --bridge-to tls://mq.example.org --bridge-out orders\n\n\
     Point any RocketMQ client at the NameServer address. The playground's access token is in\n\
@@ -79,16 +83,63 @@ pub(crate) struct Up {
 impl Up {
     /// Runs the servers until the process receives a shutdown signal.
     pub(crate) fn run(self, runtime: impl Fn() -> std::io::Result<Runtime>) -> Result<(), CommandError> {
-        Restart::run(runtime, async |restart| self.clone().serve(restart).await)
+        let mut bound = Bound::default();
+        Restart::run(runtime, async |restart| self.clone().serve(restart, &mut bound).await)
     }
 
-    async fn serve(mut self, restart: &mut Restart) -> Result<(), CommandError> {
-        let mut shutdown = ShutdownSignal::install()?.or_stdin_eof(self.server.attached)?;
+    async fn serve(mut self, restart: &mut Restart, bound: &mut Bound) -> Result<(), CommandError> {
+        let shutdown = ShutdownSignal::install()?.or_stdin_eof(self.server.attached)?;
         self.settings.set_listen_address(self.broker, "--broker");
         let mut settings = self.settings.resolve_with_env()?;
+        restart.change_store(&settings.config.store_dir)?;
         let peers = Peers::load(&settings)?;
         peers.iter().try_for_each(|peers| peers.configure_group(&mut settings))?;
         settings.warnings.iter().for_each(|warning| warn!("{warning}"));
+        match peers {
+            Some(peers) if peers.joins_cluster() => {
+                Box::pin(self.serve_added_group(settings, peers, shutdown, restart, bound)).await
+            }
+            peers => Box::pin(self.serve_with_namesrv(settings, peers, shutdown, restart)).await,
+        }
+    }
+
+    /// Runs a node of a group that registers with the NameServers in `join`.
+    async fn serve_added_group(
+        self,
+        mut settings: Resolved<BrokerConfig>,
+        peers: Peers,
+        mut shutdown: ShutdownSignal,
+        restart: &mut Restart,
+        bound: &mut Bound,
+    ) -> Result<(), CommandError> {
+        if self.namesrv.is_some() {
+            return Err(CommandError::Usage("with join, this host runs no NameServer; omit --namesrv".into()));
+        }
+        peers.configure_host(&mut settings, None)?;
+        let bridge = std::mem::take(&mut settings.bridge).prepare_if_set().map_err(CommandError::Usage)?;
+        let config = &settings.config;
+        self.server.check_exposure(
+            &[SocketAddr::new(config.listen_ip, config.listen_port)],
+            &config.auth,
+            &config.tls,
+        )?;
+        self.check_peer(config, bridge.is_some()).map_err(CommandError::Usage)?;
+        tokio::select! {
+            joined = peers.join(&mut settings) => joined?,
+            () = shutdown.wait() => return Ok(()),
+        }
+        let reload = self.settings.reloader();
+        let process = BrokerProcess { server: self.server, www: self.www, peers: Some(peers), shutdown };
+        process.serve(settings.config, move || reload()?.auth.inner, restart, bound).await
+    }
+
+    async fn serve_with_namesrv(
+        self,
+        mut settings: Resolved<BrokerConfig>,
+        peers: Option<Peers>,
+        mut shutdown: ShutdownSignal,
+        restart: &mut Restart,
+    ) -> Result<(), CommandError> {
         let own = peers.as_ref().map(|peers| peers.configure_host(&mut settings, self.namesrv)).transpose()?;
         let (public_host, listen) = own.unzip();
         let namesrv = listen.or(self.namesrv).unwrap_or(DEFAULT_NAMESRV.parse()?);
@@ -173,6 +224,8 @@ impl Up {
         let running =
             RunningBroker::start(config, opened, broker_listener, replication, broker_router, connector.clone())?;
         ready.summary.clone_from(&running.summary);
+        // A bridge keeps the credentials with which it has started.
+        self.follow_credentials(local.credentials.clone().filter(|_| bridge.is_none()), &running, &engine);
         // A peer forwards as a front door does, because clients cannot know which host has the leader.
         let (forwarder, topics) = match relay {
             Some(relay) => (
@@ -206,6 +259,27 @@ impl Up {
             }
         };
         restart.serve_until_stopped(&running, &mut shutdown, stop_bridge).await
+    }
+
+    fn follow_credentials(
+        &self,
+        in_use: Option<Credentials>,
+        running: &RunningBroker,
+        namesrv: &Arc<Engine<NameServer>>,
+    ) {
+        let reload = self.settings.reloader();
+        let set_on_broker = running.credentials_setter();
+        let namesrv = Arc::clone(namesrv);
+        let acl = Arc::clone(running.broker.router.acl());
+        tokio::spawn(follow_credentials(
+            in_use,
+            move || reload()?.auth.inner,
+            acl,
+            move |credentials| {
+                namesrv.with_machine(|namesrv, _| namesrv.set_inner_credentials(credentials));
+                set_on_broker(credentials);
+            },
+        ));
     }
 
     /// Checks the settings of a host in `peers`, which must fail before the host confirms the list to the others.

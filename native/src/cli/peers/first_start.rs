@@ -5,6 +5,7 @@
 //! queries.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use skylark_core::auth::{AccessControl, Users};
 use skylark_core::config::BrokerConfig;
+use skylark_file_store::replace;
 use skylark_tools::terminal::CommandError;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -51,10 +53,18 @@ pub(super) async fn confirm_members(config: &BrokerConfig) -> Result<Members, Co
 async fn query_peers(config: &BrokerConfig, own: &GroupView, security: &PeerSecurity) -> Result<Members, String> {
     let source = replication_port::local_ip(config);
     let others: Vec<_> = own.members.iter().filter(|(id, _)| *id != config.raft.id).map(|(_, it)| it).collect();
+    let former_group = replace::predecessor(Path::new(&config.store_dir));
     let query = async |index: usize, delay: Duration| {
         sleep(delay).await;
         let address = others[index];
-        let exchange = async { security.query(address, tls::dial_from(Some(source), address, None).await?.0).await };
+        let exchange = async {
+            let view = security.query(address, tls::dial_from(Some(source), address, None).await?.0).await?;
+            if view.group_id != 0 && Some(view.group_id) == former_group {
+                let reason = "it still has the store from before a restore; repeat `skylark restore`";
+                return Err(io::Error::new(io::ErrorKind::TimedOut, reason));
+            }
+            Ok(view)
+        };
         (index, timeout(HANDSHAKE_TIMEOUT, exchange).await.unwrap_or_else(|_| Err(no_response())))
     };
     // Each peer is queried at its own pace, so that one that never responds hides no conflict with another.
@@ -188,6 +198,7 @@ mod tests {
             has_joined: text.ends_with('+'),
             has_data: text.ends_with('*'),
             namesrvs: hosts().map(|host| format!("{host}:1")).collect(),
+            group_id: 0,
         }
     }
 

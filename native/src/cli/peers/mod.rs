@@ -5,6 +5,7 @@
 //! - Once a store has joined its group, its own ID and its members take precedence over the list.
 //! - Until then, nothing changes the store before `first_start` has compared the list with the other hosts.
 
+mod added_group;
 mod first_start;
 pub(super) mod list;
 mod stored;
@@ -29,23 +30,35 @@ type Settings = Resolved<BrokerConfig>;
 pub(super) struct Peers {
     /// Each host with the port of its NameServer.
     hosts: Vec<(HostName, u16)>,
+    /// The NameServers in `join`. If there are any, the hosts run none.
+    joined: Vec<String>,
     stored: StoredNode,
 }
 
 impl Peers {
     /// Parses the list, and ignores the store. Returns `None` if `peers` is not set.
     pub(super) fn parse(settings: &Settings) -> Result<Option<Self>, CommandError> {
+        let joined = added_group::namesrvs(settings)?;
         if settings.config.peers.trim().is_empty() {
             return Ok(None);
         }
         let invalid = |cause| CommandError::Usage(format!("invalid peers ({}): {cause}", settings.origin("peers")));
-        Ok(Some(Self { hosts: list::parse(&settings.config.peers).map_err(invalid)?, stored: StoredNode::default() }))
+        Ok(Some(Self {
+            hosts: list::parse(&settings.config.peers).map_err(invalid)?,
+            joined,
+            stored: StoredNode::default(),
+        }))
     }
 
     /// Like [`Self::parse`], but also reads the store.
     pub(super) fn load(settings: &Settings) -> Result<Option<Self>, CommandError> {
         let dir = Path::new(&settings.config.store_dir);
         Self::parse(settings)?.map(|peers| Ok(Self { stored: StoredNode::read(dir)?, ..peers })).transpose()
+    }
+
+    /// Returns whether the hosts add a group to a running cluster.
+    pub(super) fn joins_cluster(&self) -> bool {
+        !self.joined.is_empty()
     }
 
     /// Derives the settings that all hosts share.
@@ -70,9 +83,11 @@ impl Peers {
         }
         if settings.is_set("namesrvAddr") {
             let origin = settings.origin("namesrvAddr");
-            settings.warnings.push(format!("{origin}: namesrvAddr has no effect: peers lists the NameServers"));
+            settings.warnings.push(format!("{origin}: namesrvAddr has no effect: peers or join lists the NameServers"));
         }
-        settings.derive("createCatalog", "true")?;
+        if !self.joins_cluster() {
+            settings.derive("createCatalog", "true")?;
+        }
         settings.derive("dLegerGroup", &group)?;
         settings.force("enableDLegerCommitLog", "true")?;
         settings.config.raft.has_standalone_tables = self.stored.has_data;
@@ -94,7 +109,7 @@ impl Peers {
         settings.derive("dLegerPeers", &entries.join(";"))?;
         let namesrvs =
             join(hosts_of(&settings.config.raft.members).iter().map(|host| host.with_port(self.namesrv_port(host))));
-        settings.force("namesrvAddr", &namesrvs)
+        settings.force("namesrvAddr", &if self.joins_cluster() { join(&self.joined) } else { namesrvs })
     }
 
     /// A member that the list lacks is assumed to use the same port as the first listed host.
@@ -177,6 +192,9 @@ impl Peers {
     pub(super) async fn join(&self, settings: &mut Settings) -> Result<(), CommandError> {
         if !self.stored.members.is_empty() || settings.is_set("dLegerPeers") || settings.is_set("dLegerSelfId") {
             return Ok(());
+        }
+        if self.joins_cluster() {
+            added_group::check_name(&settings.config).await?;
         }
         let own = own_host(&settings.config);
         let members = first_start::confirm_members(&settings.config).await?;

@@ -220,6 +220,16 @@ impl<T: Schema> SettingsArgs<T> {
         Ok(self.load_with_bridge()?.0)
     }
 
+    /// Returns a function that resolves the settings again. It returns `None` for invalid settings, and for a pipe, which can
+    /// be read only once.
+    pub(crate) fn reloader(&self) -> impl Fn() -> Option<T::Config> + Clone + use<T>
+    where
+        Self: Clone,
+    {
+        let args = self.clone();
+        move || Some(args.files.iter().all(|file| file.is_file()).then(|| args.resolve_with_env())?.ok()?.config)
+    }
+
     /// Like [`Self::load`], but also returns the `bridge.*` settings.
     pub(crate) fn load_with_bridge(&self) -> Result<(T::Config, BridgeSettings), CommandError> {
         let Resolved { config, bridge, warnings, .. } = self.resolve_with_env()?;
@@ -476,6 +486,7 @@ mod tests {
             "trustedProxyIdleSeconds",
             "createCatalog",
             "peers",
+            "join",
         ];
         let apache_keys = || apache_keys::keys(&[apache_keys::BROKER, apache_keys::NAMESRV]);
         let keys = BrokerSchema::SETTINGS

@@ -53,8 +53,10 @@ impl Schema for BrokerSchema {
     type Config = BrokerConfig;
     const SETTINGS: &'static [Setting<BrokerConfig>] = config::SETTINGS;
     const APACHE_KEYS: &'static [&'static str] = &[apache_keys::BROKER, apache_keys::NEVER_READ];
-    const IGNORED: &'static [(&'static str, &'static str)] =
-        &[("peers", "only `skylark up` forms a cluster from it; `skylark broker` uses namesrvAddr and dLegerPeers")];
+    const IGNORED: &'static [(&'static str, &'static str)] = &[
+        ("peers", "only `skylark up` forms a cluster from it; `skylark broker` uses namesrvAddr and dLegerPeers"),
+        ("join", "only `skylark up` uses it; `skylark broker` uses namesrvAddr"),
+    ];
 
     fn defaults() -> BrokerConfig {
         // Apache RocketMQ's broker also takes its default from `NAMESRV_ADDR`.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use skylark_admin::Invocation;
 use skylark_client::TokenProvider;
 use skylark_client::internal::token::fetch_token;
 use skylark_core::auth::Principal;
@@ -23,6 +24,8 @@ use skylark_core::wire::response::Response;
 use skylark_core::wire::sign::{self, Credentials};
 pub(crate) use skylark_http::placement::{DEFAULT_TOPIC, FRESH_ROUTE_TTL, ROUTE_TTL};
 use skylark_namesrv::NameServer;
+use skylark_tools::commands::admin::transport::Tcp;
+use skylark_tools::commands::status::probe::DEFAULT_TIMEOUT;
 use skylark_tools::net::exchange::exchange;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
@@ -49,7 +52,7 @@ type Cache<T> = Mutex<HashMap<String, (Instant, Option<Arc<T>>)>>;
 pub(crate) struct Directory {
     pub(super) namesrvs: Vec<String>,
     pub(super) tls: Option<Connector>,
-    credentials: Option<Credentials>,
+    credentials: Mutex<Option<Credentials>>,
     tokens: Option<TokenProvider>,
     /// The NameServer whose own list of brokers this is.
     local: Option<Arc<Engine<NameServer>>>,
@@ -70,11 +73,26 @@ impl Directory {
         tls: Option<Connector>,
     ) -> Self {
         let (local, routes, cluster) = Default::default();
+        let credentials = Mutex::new(credentials);
         Self { namesrvs, tls, credentials, tokens, local, routes, cluster, lookups: Semaphore::new(MAX_LOOKUPS) }
     }
 
     pub(crate) fn of_broker(config: &BrokerConfig, tls: Option<Connector>) -> Arc<Self> {
         Arc::new(Self::new(config.namesrvs.clone(), config.auth.inner.clone(), None, tls))
+    }
+
+    /// Returns the credentials with which this process signs its own requests.
+    pub(crate) fn credentials(&self) -> Option<Credentials> {
+        self.credentials.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_credentials(&self, credentials: &Credentials) {
+        *self.credentials.lock().unwrap_or_else(PoisonError::into_inner) = Some(credentials.clone());
+    }
+
+    /// Returns the context for this process's own admin requests.
+    pub(crate) fn invocation(&self) -> Invocation {
+        Invocation::new(Tcp::with_limit(self.tls.clone(), DEFAULT_TIMEOUT), self.namesrvs.clone(), self.credentials())
     }
 
     pub(crate) fn of_namesrv(engine: &Arc<Engine<NameServer>>) -> Self {
@@ -209,7 +227,7 @@ impl Directory {
         decode: Decode<T>,
     ) -> io::Result<(Option<T>, String)> {
         let (mut socket, _) = tls::dial(address, self.tls.as_ref()).await?;
-        let encode = |request: &Request<'_>| sign::request(request, RequestId(1), false, self.credentials.as_ref());
+        let encode = |request: &Request<'_>| sign::request(request, RequestId(1), false, self.credentials().as_ref());
         if let Some(tokens) = &self.tokens {
             let token = fetch_token(tokens).await.ok_or(io::ErrorKind::TimedOut)?.map_err(io::Error::other)?;
             exchange(&mut socket, &encode(&Request::Authenticate { token: &token })).await?;

@@ -16,6 +16,7 @@ use tokio::io::AsyncWriteExt as _;
 use super::Client;
 use crate::server::accept::Accepted;
 use crate::server::acl::SharedAcl;
+use crate::server::old_passwords;
 use crate::server::sign_ins::{Protocol, SignIn};
 use crate::tls::Socket;
 
@@ -61,9 +62,11 @@ pub(crate) async fn accept_introduction(accepted: &mut Accepted, acl: &SharedAcl
     let frame = request.frame();
     let is_server = acl.access().is_none_or(|access| {
         let sign_in = SignIn(Protocol::Remoting, accepted.source.addrs.peer.ip());
-        let principal = access.identify(&frame, false).inspect_err(|refusal| sign_in.refuse_frame(&frame, refusal));
+        let principal = access.identify(&frame, false);
+        let principal = principal.or_else(|refusal| old_passwords::identify(&access, &frame, sign_in.1).ok_or(refusal));
+        let principal = principal.inspect_err(|refusal| sign_in.refuse_frame(&frame, refusal));
         principal.is_ok_and(|principal| principal != Principal::Anonymous)
-            && text(&frame, ACCESS_KEY).is_some_and(|key| access.peer_secret(key).is_some())
+            && text(&frame, ACCESS_KEY).is_some_and(|key| access.is_peer(key))
     });
     let client = text(&frame, "client").and_then(|address| address.parse().ok()).filter(|_| is_server);
     let remark =

@@ -26,7 +26,6 @@ use std::time::Duration;
 use skylark_core::auth::Cidr;
 use skylark_core::config::BrokerConfig;
 use skylark_core::wire::body::BrokerData;
-use skylark_core::wire::sign::Credentials;
 use tokio::net::{TcpStream, ToSocketAddrs};
 use tokio::sync::watch;
 use tracing::warn;
@@ -65,8 +64,6 @@ pub(crate) struct FrontDoor {
     pub(crate) cluster: String,
     /// The name of the broker in this process.
     pub(crate) broker: String,
-    /// The credentials with which the front door vouches for a client's address.
-    pub(crate) credentials: Option<Credentials>,
     /// This broker's advertised address, which may be unreachable from its own host, and the address to dial instead.
     pub(crate) own: Option<(String, String)>,
 }
@@ -87,9 +84,7 @@ impl Forwarder {
     /// Returns a forwarder that introduces the clients of a broker's own port to other brokers, as a front door does.
     pub(crate) fn for_broker(directory: &Arc<Directory>, config: &BrokerConfig) -> Arc<Self> {
         let cluster = config.cluster.clone();
-        let credentials = config.auth.inner.clone();
-        let front_door =
-            Some(FrontDoor { address: None, cluster, broker: config.name.clone(), credentials, own: None });
+        let front_door = Some(FrontDoor { address: None, cluster, broker: config.name.clone(), own: None });
         Arc::new(Self { front_door, ..Self::new(directory) })
     }
 
@@ -204,9 +199,9 @@ impl Forwarder {
                 Some(tls) => tls.connect(address, stream).await?,
                 None => Socket::Plain(stream),
             };
-            if let Some(door) = &self.front_door {
+            if self.front_door.is_some() {
                 let is_namesrv = self.directory.namesrvs.iter().any(|namesrv| namesrv == address);
-                handshake::introduce(&mut socket, client, door.credentials.as_ref(), is_namesrv).await?;
+                handshake::introduce(&mut socket, client, self.directory.credentials().as_ref(), is_namesrv).await?;
             }
             std::io::Result::Ok(socket)
         };

@@ -34,6 +34,7 @@ use super::{Client, Forwarder};
 use crate::server::accept::Accepted;
 use crate::server::acl::SharedAcl;
 use crate::server::budget::{AUTH_TIMEOUT, Reservation, frame_timeout};
+use crate::server::old_passwords;
 use crate::server::sign_ins::{Protocol, SignIn};
 use crate::tls::Socket;
 
@@ -260,7 +261,11 @@ impl ForwardedSession {
         if frame.code() == rc::AUTHENTICATE {
             return self.acl.admit_subject(&self.acl.verify_token(frame.body(), sign_in).await?, &mut self.reservation);
         }
-        let principal = self.acl.access().map(|access| access.identify(frame, self.client.is_operator)).transpose();
+        let principal = self.acl.access().map(|access| {
+            let principal = access.identify(frame, self.client.is_operator);
+            principal.or_else(|refusal| old_passwords::identify(&access, frame, sign_in.1).ok_or(refusal))
+        });
+        let principal = principal.transpose();
         if principal.inspect_err(|refusal| sign_in.refuse_frame(frame, refusal))? != Some(Principal::Anonymous) {
             self.reservation.mark_established();
         }

@@ -19,6 +19,7 @@ use super::session::ActiveCall;
 use super::stream::{Reset, Stream, Writer};
 use super::{Grpc, GrpcBroker, front_door, proxy, telemetry};
 use crate::server::acl::SharedAcl;
+use crate::server::old_passwords;
 use crate::server::sign_ins::{Protocol, SignIn};
 
 /// Serves one call. The future runs in the connection's task, and ends soon after the stream is reset.
@@ -93,10 +94,14 @@ fn authenticate(acl: &SharedAcl, peer: &GrpcPeer, stream: &Stream) -> Result<Pri
     let metadata = &stream.metadata;
     metadata.check_client_id()?;
     let access = acl.is_enabled().then(|| acl.access()).flatten();
-    access.map_or(Ok(Principal::Anonymous), |access| identify(&access, metadata)).inspect_err(|status| {
+    let Some(access) = access else { return Ok(Principal::Anonymous) };
+    let client = || peer.source.of_request(&stream.headers).addrs.peer.ip();
+    let by_old_password =
+        || old_passwords::identify_by(&access, metadata.access_key()?, &|it| metadata.is_signed_with(it), client());
+    identify(&access, metadata).or_else(|status| by_old_password().ok_or(status)).inspect_err(|status| {
         // The Go client probes each server with an unsigned heartbeat.
         if metadata.access_key().is_some() || !matches!(stream.method, Method::Heartbeat) {
-            let sign_in = SignIn(Protocol::Grpc, peer.source.of_request(&stream.headers).addrs.peer.ip());
+            let sign_in = SignIn(Protocol::Grpc, client());
             sign_in.refuse_user(metadata.access_key().unwrap_or_default(), Reason::from_text(&status.message));
         }
     })

@@ -11,7 +11,6 @@ use std::time::Duration;
 use hyper::StatusCode;
 use hyper::body::Bytes;
 use skylark_core::config::BrokerConfig;
-use skylark_core::wire::sign::Secret;
 use skylark_file_store::archive::{TransferError, export_online, read_users};
 use skylark_file_store::disk_limit::DiskGuard;
 use skylark_http::ApiError;
@@ -22,6 +21,7 @@ use tracing::info;
 
 use super::response::{Body, Response, empty};
 use crate::clock::Clock;
+use crate::server::forward::directory::Directory;
 
 /// Has the start of the last complete backup, in Unix milliseconds.
 const TIME_FILE: &str = "skylark/last-backup";
@@ -31,7 +31,8 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Backups {
     dir: PathBuf,
     name: String,
-    inner_secret: Option<Secret>,
+    /// Has the inner credentials, unless they are generated.
+    directory: Option<Arc<Directory>>,
     /// One export runs at a time, which bounds their memory and threads.
     turn: Arc<Semaphore>,
     /// The start of the latest complete export, in Unix milliseconds, or 0.
@@ -41,7 +42,7 @@ pub(crate) struct Backups {
 }
 
 impl Backups {
-    pub(crate) fn new(config: &BrokerConfig) -> Arc<Self> {
+    pub(crate) fn new(config: &BrokerConfig, directory: &Arc<Directory>) -> Arc<Self> {
         let dir = PathBuf::from(&config.store_dir);
         let saved = fs::read_to_string(dir.join(TIME_FILE)).ok().and_then(|text| text.trim().parse().ok());
         // `skylark up` generates missing credentials for one run, and no restore could have them.
@@ -49,7 +50,7 @@ impl Backups {
         Arc::new(Self {
             dir,
             name: config.name.clone(),
-            inner_secret: config.auth.inner.as_ref().filter(|_| is_configured).map(|inner| inner.secret.clone()),
+            directory: is_configured.then(|| Arc::clone(directory)),
             turn: Arc::new(Semaphore::new(1)),
             exported_at: AtomicI64::new(0),
             backed_up_at: AtomicI64::new(saved.unwrap_or(0)),
@@ -80,9 +81,9 @@ impl Backups {
     fn write_entries(&self, out: &mut Entries) -> Result<Vec<String>, Box<dyn std::error::Error>> {
         let started_at = Clock::default().now().wall.0;
         info!("exporting the store for a backup");
-        let sealed = match (read_users(&self.dir)?, &self.inner_secret) {
+        let sealed = match (read_users(&self.dir)?, self.directory.as_ref().and_then(|it| it.credentials())) {
             (None, _) => Vec::new(),
-            (Some(users), Some(secret)) => seal_users(secret, users),
+            (Some(users), Some(inner)) => seal_users(&inner.secret, users),
             (Some(_), None) => {
                 return Err(
                     "it has users, but no secret to encrypt them; set innerClientAuthenticationCredentials".into()

@@ -1,5 +1,5 @@
 //! The HTTP endpoints of a port: the embedded playground, `/livez`, `/readyz`, `/metrics`, the WebSocket upgrade at `/ws`,
-//! `backup` and `topics`. This module decides which requests are served; `connection` handles the socket.
+//! `maintenance` and `topics`. This module decides which requests are served; `connection` handles the socket.
 //!
 //! A request with an `Origin` or `Sec-Fetch-*` header comes from a browser. Such a request is served only if its Origin
 //! and Host are allowed, and it needs the operator token or a user's credentials to reach any message (SEC-11). Other
@@ -11,6 +11,7 @@
 pub mod assets;
 pub(crate) mod backup;
 pub(crate) mod connection;
+pub(crate) mod maintenance;
 pub(super) mod mime;
 mod peer;
 mod request;
@@ -47,7 +48,7 @@ enum Route {
     File(Response, usize),
     Readiness,
     Metrics,
-    Backup,
+    Maintenance,
 }
 
 /// Routes the HTTP requests of one listener and decides which origins may use it.
@@ -175,9 +176,9 @@ impl HttpRouter {
         if let Err(message) = self.check_origin(request, local) {
             return Route::Response(text(StatusCode::FORBIDDEN, &message));
         }
-        let is_confirmation = request.method == Method::POST && request.path == "/backup";
         Route::Response(match request.path.as_str() {
-            _ if !is_confirmation && !matches!(request.method, Method::GET | Method::HEAD) => {
+            path if maintenance::is_request(&request.method, path) => return Route::Maintenance,
+            _ if !matches!(request.method, Method::GET | Method::HEAD) => {
                 let message = "This path supports only GET and HEAD. To send a message, use POST /topics/TOPIC.";
                 text(StatusCode::METHOD_NOT_ALLOWED, message).with(header::ALLOW, "GET, HEAD")
             }
@@ -185,7 +186,6 @@ impl HttpRouter {
             "/livez" => text(StatusCode::OK, "ok"),
             "/readyz" => return Route::Readiness,
             "/metrics" => return Route::Metrics,
-            "/backup" => return Route::Backup,
             _ if !self.serves_playground => text(
                 StatusCode::NOT_FOUND,
                 "Not found. This is a broker; the playground is served on the NameServer's port.",

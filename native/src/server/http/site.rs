@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use hyper::body::{Body as _, Bytes, Incoming};
-use hyper::{HeaderMap, Method, Request, StatusCode, Version, header};
+use hyper::{Request, StatusCode, Version, header};
 use skylark_http::ApiError;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::backup::Backups;
 use super::connection::UpgradeTarget;
+use super::maintenance::Maintenance;
 use super::peer::Peer;
 use super::request::RequestHead;
 use super::response::{ConnectionExt as _, Response, ResponseExt as _, plain, text};
@@ -63,7 +63,7 @@ pub(crate) struct Site {
     pub(crate) server: Box<dyn Monitored>,
     pub(crate) topics: Topics,
     /// `None` unless the listener is a broker's.
-    pub(crate) backups: Option<Arc<Backups>>,
+    pub(crate) maintenance: Option<Arc<Maintenance>>,
 }
 
 impl Site {
@@ -88,7 +88,7 @@ impl Site {
             Ok(head) if topics::is_topics_path(&head.path) => {
                 Box::pin(self.topics.respond(&self.router, &peer, &head, request)).await
             }
-            Ok(head) => self.serve_route(&peer, head, request.headers()).await,
+            Ok(head) => self.serve_route(&peer, head, request).await,
         };
         // After an unread body, the start of the next request is unknown.
         let is_last = (is_http_10 || peer.state().has_upload) && response.status() != StatusCode::SWITCHING_PROTOCOLS;
@@ -96,7 +96,7 @@ impl Site {
         response.with(header::X_CONTENT_TYPE_OPTIONS, "nosniff").with(header::REFERRER_POLICY, "no-referrer")
     }
 
-    async fn serve_route(&self, peer: &Arc<Peer>, head: RequestHead, headers: &HeaderMap) -> Response {
+    async fn serve_route(&self, peer: &Arc<Peer>, head: RequestHead, request: Request<Incoming>) -> Response {
         if head.upgrade_key.is_some() && head.token.as_ref().is_some_and(|token| !self.router.is_operator_token(token))
         {
             let cause = "the access token is wrong; use the one in skylark/token of the data directory";
@@ -119,12 +119,15 @@ impl Site {
                 plain(if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, body.into())
             }
             Route::Metrics => {
-                match Box::pin(Gate { router: &self.router, peer, head: &head }.permit_metrics(headers)).await {
+                match Box::pin(Gate { router: &self.router, peer, head: &head }.permit_metrics(request.headers())).await
+                {
                     Ok(()) => self.metrics(peer).await,
                     Err(error) => topics::error_response(error),
                 }
             }
-            Route::Backup => Box::pin(self.backup(peer, &head, headers)).await.unwrap_or_else(topics::error_response),
+            Route::Maintenance => {
+                Box::pin(self.maintain(peer, &head, request)).await.unwrap_or_else(topics::error_response)
+            }
         };
         match response.status() {
             StatusCode::SWITCHING_PROTOCOLS => {
@@ -137,16 +140,23 @@ impl Site {
         }
     }
 
-    async fn backup(&self, peer: &Arc<Peer>, head: &RequestHead, headers: &HeaderMap) -> Result<Response, ApiError> {
-        Gate { router: &self.router, peer, head }.permit_backup(headers).await?;
-        let backups = self.backups.clone().ok_or_else(|| ApiError::not_found("only a broker's port serves backups"))?;
+    async fn maintain(
+        &self,
+        peer: &Arc<Peer>,
+        head: &RequestHead,
+        request: Request<Incoming>,
+    ) -> Result<Response, ApiError> {
+        let (parts, body) = request.into_parts();
+        Gate { router: &self.router, peer, head }.permit_maintenance(&parts.headers).await?;
+        let maintenance = self.maintenance.clone();
+        let maintenance = maintenance.ok_or_else(|| ApiError::not_found("only a broker's port serves this path"))?;
         peer.mark_established();
-        if head.method == Method::POST { backups.confirm().await } else { backups.export().await }
+        maintenance.serve(&head.method, &head.path, body).await
     }
 
     async fn render_metrics(&self) -> Arc<str> {
         let metrics = self.server.metrics().await;
-        let backup = self.backups.as_ref().and_then(|backups| backups.metric());
+        let backup = self.maintenance.as_ref().and_then(|it| it.backups.metric());
         backup.map_or_else(|| Arc::clone(&metrics), |backup| [&*metrics, &backup].concat().into())
     }
 

@@ -21,7 +21,7 @@ fn head(method: &str, target: &str, headers: &str) -> Result<RequestHead, &'stat
 fn respond(method: &str, target: &str, headers: &str) -> Response {
     match test_router().route(&head(method, target, headers).expect("a valid head"), LOCAL.into()) {
         Route::Response(response) | Route::File(response, _) => response,
-        Route::Readiness | Route::Metrics | Route::Backup => empty(StatusCode::OK),
+        Route::Readiness | Route::Metrics | Route::Maintenance => empty(StatusCode::OK),
     }
 }
 

@@ -521,6 +521,7 @@ fn build(
     let ends = std::mem::take(&mut importer.ends);
     let log = importer.header.end.0 - importer.header.first.0;
     let segment_times = std::mem::take(&mut importer.segment_times);
+    let raft_records = importer.raft_records;
     let has_log = importer.header.end > LogPos(0);
     let mut warnings = std::mem::take(&mut importer.warnings);
     warnings.extend(importer.expired.warnings());
@@ -553,7 +554,8 @@ fn build(
         }
     }
     Ok(Imported {
-        messages: recovered.report.messages + recovered.queues.kept.count_messages(recovered.first),
+        messages: recovered.report.messages.saturating_sub(raft_records)
+            + recovered.queues.kept.count_messages(recovered.first),
         log,
         warnings,
         broker_name,
@@ -587,6 +589,8 @@ struct Importer {
     written_end: LogPos,
     /// Number of records written so far.
     records: u64,
+    /// The number of those that mark a Raft entry, and are no messages.
+    raft_records: u64,
     /// The latest store time in each segment, by the segment's start position.
     segment_times: BTreeMap<u64, Unix>,
     /// The end offset of each queue in the archive.
@@ -621,6 +625,7 @@ impl Importer {
             header,
             written_end: first,
             records: 0,
+            raft_records: 0,
             segment_times: BTreeMap::new(),
             ends: Vec::new(),
             entries_end: first,
@@ -657,6 +662,7 @@ impl Importer {
                     *latest = record.stored_at.max(*latest);
                     if record.topic == RAFT_TOPIC {
                         self.entries_end = at.plus(next as u64);
+                        self.raft_records += 1;
                     }
                 }
                 self.log.preallocate(self.written_end, 0)?;

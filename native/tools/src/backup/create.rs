@@ -16,7 +16,7 @@ use skylark_core::settings::format_size;
 use skylark_file_store::archive::sync_parent_dir;
 use skylark_file_store::disk_limit::DiskGuard;
 
-use super::download::Client;
+use super::http::Client;
 use super::{BackupWriter, BrokerInfo, Kind, Manifest};
 use crate::args::cluster::ClusterArgs;
 use crate::args::paths;
@@ -81,7 +81,7 @@ impl Backup {
             _ => {}
         }
         let cmd = self.cluster.invocation(Some(DEFAULT_TIMEOUT))?;
-        let client = Client { tls: self.cluster.tls.connector()?, credentials: self.cluster.auth.credentials()? };
+        let client = Client::new(&self.cluster)?;
         let job = Job { sources: find_sources(&cmd).await?, cmd, client };
         let names = job.sources.iter().map(|source| &*source.broker.name).collect::<Vec<_>>().join(", ");
         let warnings = if let Some(path) = path {

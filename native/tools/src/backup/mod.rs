@@ -17,7 +17,8 @@
 //! A broker responds to `GET /backup` with its own entries. If its export fails, the last one has kind 5 and the reason.
 
 pub(crate) mod create;
-mod download;
+pub mod file;
+pub mod http;
 pub mod restore;
 
 use std::io::{self, Read, Write};
@@ -77,9 +78,9 @@ struct Manifest {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct BrokerInfo {
-    name: String,
-    is_raft: bool,
+pub struct BrokerInfo {
+    pub name: String,
+    pub is_raft: bool,
 }
 
 /// Encrypts a broker's `users.json` with a key from the cluster's inner secret.

@@ -1,139 +1,197 @@
-//! `skylark restore`: creates a broker's store from a backup, or verifies the backup.
+//! Restores a backup into a running cluster.
+//!
+//! One node of each broker stages the new store while it keeps serving. Then that node restarts on it, and its Raft peers on
+//! empty stores, from which they copy it.
+//!
+//! Invariants:
+//! - No broker changes before every store is staged.
+//! - A restarted node ignores the peers that still have their former stores, so an interrupted command can be repeated.
 
-use std::fs::File;
-use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use clap::Args;
-use skylark_core::config::BrokerConfig;
+use futures::future::join_all;
+use skylark_admin::Invocation;
+use skylark_admin::diagnosis::diagnose;
+use skylark_admin::diagnosis::replication::RaftGroup;
+use skylark_admin::diagnosis::survey::{self, Details, Survey};
 use skylark_core::settings::format_size;
-use skylark_file_store::archive::{Imported, TransferError, import_with_users, read_through};
-use skylark_file_store::disk_limit::DiskGuard;
+use tokio::sync::mpsc;
 
-use super::{BackupReader, BrokerInfo, open_users};
-use crate::args::paths;
-use crate::args::time::{format_timestamp, now_ms};
-use crate::commands::store::{Cancelable, cancel_import_on_signal, progress_reporter};
-use crate::shutdown::ShutdownSignal;
-use crate::terminal::table::format_age;
+use super::BrokerInfo;
+use super::file::BackupFile;
+use super::http::{Client, Restart};
+use crate::args::cluster::ClusterArgs;
+use crate::commands::scope::{print_notes, print_sentence};
+use crate::commands::status::probe::{DEFAULT_TIMEOUT, Patience};
+use crate::terminal::confirm::Confirmation;
 use crate::terminal::{CommandError, escape, pluralize, print_line};
 
-/// The options of `skylark restore`, without the broker's settings.
-#[derive(Debug, Args)]
-pub struct Restore {
-    /// File that `skylark backup` wrote, or `-` for standard input.
-    #[arg(value_parser = paths::parser())]
-    file: PathBuf,
-    /// Verify all brokers in the file, and write nothing.
-    #[arg(long)]
-    dry_run: bool,
-    /// Restore even if the store nearly fills its disk.
-    #[arg(long, conflicts_with = "dry_run")]
-    force: bool,
+/// The time to wait for the restarted brokers.
+const RESTART_TIMEOUT: Duration = Duration::from_mins(10);
+/// The number of chunks that wait for the connection.
+const BUFFERED_CHUNKS: usize = 4;
+
+/// The nodes that get one broker's store.
+struct Target {
+    broker: BrokerInfo,
+    recipient: String,
+    /// The start of the recipient's current run.
+    booted_at: Option<i64>,
+    /// The size of its current log, in bytes.
+    log: u64,
+    /// The other nodes of its Raft group. A slave notices the new store by itself.
+    peers: Vec<String>,
 }
 
-type Reader = BackupReader<Cancelable<Box<dyn Read>>>;
-
-impl Restore {
-    /// Restores the broker with these settings. Unless `is_named`, a backup of one broker needs no matching name.
-    pub async fn run(self, config: BrokerConfig, is_named: bool) -> Result<(), CommandError> {
-        if !self.dry_run {
-            tokio::spawn(cancel_import_on_signal(ShutdownSignal::install()?));
-        }
-        tokio::task::spawn_blocking(move || self.read(&config, is_named)).await?
+/// Replaces the stores of `brokers`, which must be running.
+pub async fn restore(
+    mut file: BackupFile,
+    brokers: Vec<BrokerInfo>,
+    cluster: &ClusterArgs,
+    confirmation: Confirmation,
+) -> Result<(), CommandError> {
+    let prober = cluster.invocation(Some(DEFAULT_TIMEOUT))?;
+    let survey = survey::collect(&prober, &[]).await;
+    let targets = brokers.into_iter().map(|broker| Target::find(&survey, broker)).collect::<Result<Vec<_>, _>>()?;
+    print_line("Plan:");
+    targets.iter().for_each(Target::print_plan);
+    let effect = "This returns these brokers to the backup's state. Each node keeps its current store as replaced-N.";
+    confirmation.ask(effect, "restore")?;
+    let client = Client::new(cluster)?;
+    for target in &targets {
+        file = target.upload(&client, file).await?;
     }
+    let restarts = targets.iter().flat_map(|target| {
+        target.peers.iter().map(|peer| (peer, Restart::Reset)).chain([(&target.recipient, Restart::Switch)])
+    });
+    let restarts = restarts.map(async |(address, restart)| {
+        let failed = |error| failed(&format!("cannot restart {address}: {error}; repeat the command when it is up"));
+        client.restart(address, restart).await.map_err(failed)
+    });
+    join_all(restarts).await.into_iter().collect::<Result<(), _>>()?;
+    wait_for_masters(&prober, &targets).await
+}
 
-    fn read(&self, config: &BrokerConfig, is_named: bool) -> Result<(), CommandError> {
-        let input: Box<dyn Read> = if self.file == *"-" {
-            Box::new(io::stdin())
-        } else {
-            let failed = |error| CommandError::Usage(format!("cannot read {}: {error}", self.file.display()));
-            Box::new(File::open(&self.file).map_err(failed)?)
-        };
-        let (mut reader, manifest) = BackupReader::new(Cancelable(input)).map_err(|error| self.invalid(error))?;
-        let names = manifest.brokers.iter().map(|broker| &*broker.name).collect::<Vec<_>>().join(", ");
-        let age = format_age(now_ms(), manifest.started_at);
-        print(&format!("This backup of {names} started {age}, at {}.", format_timestamp(manifest.started_at)));
-        if self.dry_run {
-            return manifest.brokers.iter().try_for_each(|broker| self.verify(&mut reader, broker, config));
-        }
-        let is_only = manifest.brokers.len() == 1 && !is_named;
-        let is_selected = |broker: &BrokerInfo| is_only || (is_named && broker.name == config.name);
-        let index = manifest.brokers.iter().position(is_selected);
-        let index =
-            index.ok_or_else(|| CommandError::Usage(escape::line(&format!("pass --name with one of: {names}"))))?;
-        for _ in 0..index {
-            reader.next_broker().and_then(|_| io::copy(&mut reader, &mut io::sink())).map_err(|it| self.invalid(it))?;
-        }
-        self.restore(&mut reader, &manifest.brokers[index], config)
-    }
-
-    fn verify(&self, reader: &mut Reader, broker: &BrokerInfo, config: &BrokerConfig) -> Result<(), CommandError> {
-        let sealed = reader.next_broker().map_err(|error| self.invalid(error))?;
-        let users = match () {
-            () if sealed.is_empty() => "It has no users.",
-            () if config.auth.inner.is_none() => "To check that you can decrypt its users, pass --config.",
-            () => decrypt(&sealed, config).map(|_| "The inner credentials decrypt its users.")?,
-        };
-        let mut report = progress_reporter();
-        let log = read_through(reader, |done, total| report("verifying", done, total));
-        let log = format_size(log.map_err(|error| self.transfer_error(error))?);
-        print_export_warnings(reader);
-        print(&format!("The store of {} is intact, with {log} of commit log. {users}", broker.name));
-        Ok(())
-    }
-
-    fn restore(&self, reader: &mut Reader, broker: &BrokerInfo, config: &BrokerConfig) -> Result<(), CommandError> {
-        let sealed = reader.next_broker().map_err(|error| self.invalid(error))?;
-        let users = (!sealed.is_empty()).then(|| decrypt(&sealed, config)).transpose()?;
-        let dir = Path::new(&config.store_dir);
-        let guard = if self.force { DiskGuard::default() } else { DiskGuard::for_import(dir) };
-        let levels = config.delay_levels.clone();
-        let imported = import_with_users(dir, reader, users.as_deref(), levels, guard, progress_reporter());
-        let Imported { messages, warnings, .. } = imported.map_err(|error| self.transfer_error(error))?;
-        print_export_warnings(reader);
-        for warning in &warnings {
-            eprint_line!("{}", escape::line(warning));
-        }
+impl Target {
+    fn find(survey: &Survey, broker: BrokerInfo) -> Result<Self, CommandError> {
         let name = &broker.name;
-        let content = pluralize(messages, "message") + if users.is_some() { " and the users" } else { "" };
-        print(&format!("Restored {content} of {name} into {}.", dir.display()));
-        let flag = if *name == config.name { String::new() } else { format!(", with --name {name}") };
-        let replicas = if broker.is_raft { " as a Raft node, and its peers on empty directories" } else { "" };
-        print(&format!("Next, start the broker on that directory{replicas}{flag}."));
-        print("If a NameServer still knows its former store, add --take-over true to that start.");
-        Ok(())
+        let set = survey.sets.iter().find(|set| set.name == *name);
+        let any_node = || set?.responding().find(|(_, details)| details.is_raft());
+        let Some((set, (recipient, details))) = set.and_then(|set| Some((set, set.master().or_else(any_node)?))) else {
+            let cause = diagnose(survey).problems.first().map_or_default(|it| format!(" ({})", it.message));
+            return Err(failed(&format!(
+                "no master or Raft node of {name} responds{cause}; start it, on an empty directory if its store is lost. To \
+                 restore only one broker, pass --name"
+            )));
+        };
+        if broker.is_raft && !details.is_raft() {
+            return Err(failed(&format!(
+                "{name} was a Raft group, and only a Raft node can apply the latest changes in its log; start it with --peers, \
+                 for which one host is enough"
+            )));
+        }
+        let mut peers = Vec::new();
+        if let Some(group) = RaftGroup::from_set(set) {
+            // A node that an interrupted restore has restarted is not registered.
+            let departed = survey.namesrvs.iter().flat_map(|it| &it.remembered).filter(|it| it.name == *name);
+            peers.extend(set.responding().map(|(node, _)| node.address.clone()));
+            if peers.len() < group.members.len() {
+                peers.extend(departed.map(|it| it.address.clone()).filter(|address| is_listening(address)));
+            }
+            peers.sort();
+            peers.dedup();
+            if peers.len() < group.members.len() {
+                return Err(failed(&format!(
+                    "only {} of the {} members of {name} respond; start the others, on empty directories if their stores are lost",
+                    peers.len(),
+                    group.members.len()
+                )));
+            }
+            peers.retain(|address| *address != recipient.address);
+        }
+        let [start, end] =
+            ["commitLogMinOffset", "commitLogMaxOffset"].map(|key| details.statistic(key).unwrap_or(0_u64));
+        let recipient = recipient.address.clone();
+        Ok(Self { broker, recipient, booted_at: booted_at(details), log: end.saturating_sub(start), peers })
     }
 
-    fn invalid(&self, phrase: impl std::fmt::Display) -> CommandError {
-        let name = if self.file == *"-" { "the input".into() } else { self.file.to_string_lossy() };
-        CommandError::Failed(escape::line(&format!("{name} {phrase}")))
-    }
-
-    fn transfer_error(&self, error: TransferError) -> CommandError {
-        match error {
-            TransferError::File(phrase) => self.invalid(phrase),
-            TransferError::Archive(phrase) => self.invalid(phrase),
-            error => error.into(),
+    fn print_plan(&self) {
+        let Self { broker, recipient, log, peers, .. } = self;
+        let log = format_size(*log);
+        print_sentence(&format!(
+            "  Replace the store of {} at {recipient}, which has {log} of commit log",
+            broker.name
+        ));
+        for peer in peers {
+            print_sentence(&format!("  Restart {peer} on an empty store, so that it copies the restored one"));
         }
     }
+
+    async fn upload(&self, client: &Client, mut file: BackupFile) -> Result<BackupFile, CommandError> {
+        let Self { broker, recipient, .. } = self;
+        let users = file.read_users(broker)?.unwrap_or_default();
+        let (chunks, body) = mpsc::channel(BUFFERED_CHUNKS);
+        let sending = tokio::task::spawn_blocking(move || file.send_store(&users, &chunks).map(|()| file));
+        let staged = client.upload(recipient, body).await;
+        let file = sending.await??;
+        let staged = staged.map_err(|error| {
+            failed(&format!("cannot restore {} at {recipient}: {error}. No broker was changed", broker.name))
+        })?;
+        print_notes(staged.warnings);
+        print_sentence(&format!(
+            "{recipient} has received {} of {}.",
+            pluralize(staged.messages, "message"),
+            broker.name
+        ));
+        Ok(file)
+    }
+
+    fn is_restored(&self, survey: &Survey) -> bool {
+        let set = survey.sets.iter().find(|set| set.name == self.broker.name);
+        let recipient = set.and_then(|set| set.responding().find(|(node, _)| node.address == self.recipient));
+        recipient.is_some_and(|(_, details)| booted_at(details) != self.booted_at)
+            && set.is_some_and(|it| it.master().is_some())
+    }
 }
 
-fn decrypt(sealed: &[u8], config: &BrokerConfig) -> Result<Vec<u8>, CommandError> {
-    let inner = config.auth.inner.as_ref();
-    inner.and_then(|inner| open_users(&inner.secret, sealed)).ok_or_else(|| {
-        let cause = if inner.is_some() { "other inner credentials" } else { "the inner credentials" };
-        CommandError::Usage(format!(
-            "the backup's users are encrypted with {cause}; pass --config with the file that had the cluster's \
-             innerClientAuthenticationCredentials at the time of the backup"
-        ))
-    })
+async fn wait_for_masters(prober: &Invocation, targets: &[Target]) -> Result<(), CommandError> {
+    let names = targets.iter().map(|target| &*target.broker.name).collect::<Vec<_>>().join(", ");
+    let mut patience = Patience::new(RESTART_TIMEOUT);
+    loop {
+        let survey = survey::collect(prober, &[]).await;
+        let Some(target) = targets.iter().find(|target| !target.is_restored(&survey)) else { break };
+        let brokers = survey.sets.iter().flat_map(|set| &set.brokers).map(|it| it.details.as_ref().err());
+        let mut errors = survey.namesrvs.iter().map(|it| it.brokers.as_ref().err()).chain(brokers).flatten();
+        if errors.any(skylark_admin::CommandError::is_denial) {
+            print_notes(vec![
+                "warning: the restored users refuse your credentials; use those of the backup's time".into(),
+            ]);
+            break;
+        }
+        if !patience.wait(&format!("{} is restarting", target.broker.name)).await {
+            return Err(failed(&format!(
+                "{} has no master yet; read the log of {}",
+                target.broker.name, target.recipient
+            )));
+        }
+    }
+    print_sentence(&format!("Restored {names}. Next:"));
+    print_line(
+        "  1. Run `skylark status --wait 1h`. If it reports the loss of later messages, add --acknowledge.\n  \
+         2. Delete replaced-N in each data directory when you no longer need the former store.",
+    );
+    Ok(())
 }
 
-fn print_export_warnings(reader: &Reader) {
-    reader.warnings.iter().flat_map(|text| text.lines()).for_each(|line| eprint_line!("{}", escape::line(line)));
+fn booted_at(details: &Details) -> Option<i64> {
+    details.statistic("bootTimestamp")
 }
 
-fn print(sentence: &str) {
-    print_line(&escape::line(sentence));
+fn is_listening(address: &str) -> bool {
+    let addresses = std::net::ToSocketAddrs::to_socket_addrs(address).into_iter().flatten();
+    addresses.into_iter().any(|address| std::net::TcpStream::connect_timeout(&address, DEFAULT_TIMEOUT).is_ok())
+}
+
+fn failed(message: &str) -> CommandError {
+    CommandError::Failed(escape::line(message))
 }

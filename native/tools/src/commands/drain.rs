@@ -84,6 +84,7 @@ impl Drain {
             "broker": broker,
             "dryRun": self.confirmation.dry_run,
             "state": report.state.name(),
+            "committed": report.is_committed || report.state == DrainState::Retired,
             "newPlacements": placements.collect::<Value>(),
             "remaining": obligations_json(&report.obligations),
             // The histories that stay behind, which scripts check.

@@ -3,13 +3,14 @@
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::json;
 use skylark_admin::json::Json as _;
-use skylark_admin::operator::{self, PermissionChange, UserChange, UserSettings, parse_action};
+use skylark_admin::operator::{self, Overlap, PermissionChange, UserChange, UserSettings, parse_action};
 use tokio::io::BufReader;
 
 use super::scope::{Scope, print_notes, print_sentence};
+use crate::args::time::{format_timestamp, now_ms, parse_duration};
 use crate::terminal::confirm::{Confirmation, can_ask};
 use crate::terminal::lines::Lines;
-use crate::terminal::table::{Cell, Table, Tone};
+use crate::terminal::table::{Cell, Table, Tone, format_age};
 use crate::terminal::{CommandError, escape, pluralize, print_line};
 
 /// Options for `skylark user`.
@@ -38,7 +39,7 @@ enum UserCommand {
     Create(CreateUser),
     /// Change a user's password, type or status, and keep the rest.
     #[command(
-        after_help = "Examples:\n  skylark user update alice --password-prompt\n  skylark user update alice --status disable"
+        after_help = "Examples:\n  skylark user update alice --password-prompt --overlap 1d\n  skylark user update alice --status disable"
     )]
     Update(UpdateUser),
     /// Delete a user with all permissions. Asks for confirmation.
@@ -98,6 +99,10 @@ struct CreateUser {
 struct UpdateUser {
     #[command(flatten)]
     password: Password,
+    /// Time for which the old password also stays valid, such as 1d. Without a new password, this changes the remaining
+    /// time, and 0s ends it [default: none].
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    overlap: Option<i64>,
     /// User type. A super user has all permissions.
     #[arg(long = "type", value_name = "TYPE", value_parser = ["normal", "super"])]
     kind: Option<String>,
@@ -171,24 +176,37 @@ impl User {
             UserCommand::Describe(target) => target.describe().await,
             UserCommand::Create(CreateUser { password, kind, target }) => {
                 let password = Password { prompt: true, ..password }.read().await?;
-                let settings =
-                    UserSettings { password: password.as_deref(), kind: Some(user_type(&kind)), status: None };
+                let settings = UserSettings {
+                    password: password.as_deref(),
+                    kind: Some(user_type(&kind)),
+                    ..UserSettings::default()
+                };
                 target.change("Created", UserChange::Create(settings)).await
             }
-            UserCommand::Update(UpdateUser { password, kind, status, target }) => {
-                let settings =
-                    UserSettings { password: None, kind: kind.as_deref().map(user_type), status: status.as_deref() };
+            UserCommand::Update(UpdateUser { password, overlap, kind, status, target }) => {
+                let settings = UserSettings {
+                    password: None,
+                    kind: kind.as_deref().map(user_type),
+                    status: status.as_deref(),
+                    overlap_ms: overlap,
+                };
                 if UserChange::Update(settings).can_lock_out() {
                     target.scope.discover(&[], None).await?.refuse_lockout(&target.name).await?;
                 }
+                if overlap > Some(0) {
+                    target.scope.discover(&[], None).await?.check_overlap_support().await?;
+                }
                 let password = password.read().await?;
-                if password.is_none() && kind.is_none() && status.is_none() {
+                if password.is_none() && overlap.is_none() && kind.is_none() && status.is_none() {
                     let reason = "no change given; pass --password-prompt, --password-stdin, --type or --status";
                     return Err(CommandError::Usage(reason.into()));
                 }
-                target
-                    .change("Updated", UserChange::Update(UserSettings { password: password.as_deref(), ..settings }))
-                    .await
+                let change = UserChange::Update(UserSettings { password: password.as_deref(), ..settings });
+                target.change("Updated", change).await?;
+                if overlap.is_some() && !target.scope.json {
+                    target.print_overlap_end().await;
+                }
+                Ok(())
             }
             UserCommand::Disconnect { target, subject } => {
                 target.change(&format!("Disconnected subject {subject} of"), UserChange::Disconnect(&subject)).await
@@ -272,14 +290,34 @@ impl Target {
         if brokers.len() < cluster.brokers().len() {
             print_notes(vec![format!("user {} is not the same on {}", self.name, cluster.broker_names().join(", "))]);
         }
-        self.scope.report(&cluster, json!({ "users": users.to_json(), "brokers": cluster.broker_names() }), || {
+        let overlap = cluster.overlap(&self.name, now_ms()).await;
+        let mut json = json!({ "users": users.to_json(), "brokers": cluster.broker_names() });
+        if let Some(Overlap { until, clients }) = &overlap {
+            let clients = clients.iter().map(|(address, at)| json!({ "address": address, "lastUsedAt": at }));
+            json["oldPassword"] = json!({ "validUntil": until, "clients": clients.collect::<Vec<_>>() });
+        }
+        self.scope.report(&cluster, json, || {
             for (index, (user, brokers)) in users.iter().enumerate() {
                 if index > 0 {
                     print_line("");
                 }
                 print_user(user, brokers);
             }
+            overlap.iter().for_each(print_overlap);
         })
+    }
+
+    async fn print_overlap_end(&self) {
+        // The command's own password may have just ended.
+        let Ok(cluster) = self.scope.discover(&[], None).await else { return };
+        let name = &self.name;
+        print_sentence(&match cluster.overlap(name, now_ms()).await {
+            Some(Overlap { until, .. }) => format!(
+                "The old password is valid until {}. `skylark user describe {name}` lists the clients that use it.",
+                format_timestamp(until)
+            ),
+            None => "No old password is valid.".into(),
+        });
     }
 
     async fn change(&self, verb: &str, change: UserChange<'_>) -> Result<(), CommandError> {
@@ -335,6 +373,19 @@ impl Target {
         } else {
             print_sentence(&format!("{verb} user {} on {}.", self.name, servers.join(", ")));
         }
+    }
+}
+
+fn print_overlap(Overlap { until, clients }: &Overlap) {
+    let usage =
+        if clients.is_empty() { "No running broker has seen it in use." } else { "These clients have used it:" };
+    print_line(&format!("\nThe old password is valid until {}. {usage}", format_timestamp(*until)));
+    let mut table = Table::new(&["CLIENT", "LAST USE"]);
+    for (address, at) in clients {
+        table.row([address.into(), format_age(now_ms(), *at).into()]);
+    }
+    if !clients.is_empty() {
+        table.print();
     }
 }
 

@@ -76,7 +76,7 @@ impl Cell {
     }
 }
 
-pub(crate) fn format_age(now: i64, at: i64) -> String {
+pub fn format_age(now: i64, at: i64) -> String {
     let seconds = (now - at).max(0) / 1000;
     match seconds {
         _ if at <= 0 => "-".into(),

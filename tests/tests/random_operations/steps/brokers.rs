@@ -2,8 +2,10 @@
 
 use super::super::commands::Mishap;
 use super::super::facts::Fact;
+use super::super::health::check_tolerance;
 use super::super::servers::Role;
 use super::super::{Trial, eventually};
+use super::QUEUES;
 
 const MAX_BROKERS: usize = 3;
 /// The files and directories that a broker rebuilds, or has another copy of.
@@ -45,6 +47,10 @@ impl Trial {
         (self.servers.brokers().len() < MAX_BROKERS).then_some(())?;
         let broker = self.start_broker();
         self.recover();
+        if let Some(queues) = self.model.value(&Fact::Topic("shop-events", QUEUES)).filter(|_| self.random.one_in(2)) {
+            self.run(&format!("admin updateTopic -c DefaultCluster -t shop-events -r {queues} -w {queues}"));
+            self.recover();
+        }
         let line = format!("topic extend --all --broker {broker} --keep-order --yes --json");
         self.complete(&line, &[(Fact::Writable(broker), "true")]);
         Some(())
@@ -83,7 +89,9 @@ impl Trial {
         if self.random.one_in(3) {
             let delay = self.draw_delay();
             self.attempt(&line, Mishap::Killed(delay));
-            is_undone = self.query(&format!("drain {broker} --dry-run --json")).json()["state"] != "retired";
+            self.check_nothing_is_overdue();
+            let report = self.query(&format!("drain {broker} --dry-run --json")).json();
+            is_undone = report["state"] != "retired" && report["committed"] != true;
         }
         if is_undone {
             self.complete(&format!("drain {broker} --undo --yes"), &[(Fact::Writable(broker.clone()), "true")]);
@@ -150,7 +158,7 @@ impl Trial {
         let id = singles.get(self.random.below(singles.len().max(1))).copied();
         match self.random.below(4) {
             0 => self.start_empty(),
-            1 => self.start_stale(id?),
+            1 => self.start_stale(id.filter(|_| !self.servers.is_previous_release)?),
             2 => self.start_clone(id?),
             _ => self.start_swapped(*singles.first_chunk()?),
         }
@@ -197,7 +205,7 @@ impl Trial {
         self.servers.start(id);
         self.wait_for_servers();
         self.start_refused(clone);
-        self.servers.remove(clone);
+        self.servers.discard(clone);
     }
 
     fn start_swapped(&mut self, ids @ [a, b]: [usize; 2]) {
@@ -226,13 +234,14 @@ impl Trial {
         });
     }
 
-    /// Replaces a Raft node, or lets a master and its slave trade roles.
+    /// Replaces a stopped, frozen or running Raft node, or lets a master and its slave trade roles.
     pub(super) fn replace_replica(&mut self) -> Option<()> {
         let ids = self.servers.select(|node| matches!(node.role, Role::Raft | Role::Master));
         let id = *ids.get(self.random.below(ids.len().max(1)))?;
         let broker = self.servers.nodes[id].broker.clone();
-        self.servers.stop(id);
         if let [slave] = self.servers.select(|node| node.broker == broker && node.role == Role::Slave)[..] {
+            (!self.servers.is_previous_release).then_some(())?;
+            self.servers.stop(id);
             let status = self.query(&format!("admin brokerStatus -b {}", self.servers.nodes[slave].address)).stdout;
             let end = status.lines().find_map(|line| line.strip_prefix("commitLogMaxOffset")).expect("the log's end");
             self.servers.stop(slave);
@@ -242,12 +251,25 @@ impl Trial {
             self.servers.start(id);
             return Some(());
         }
-        self.servers.remove(id);
+        let is_leader = self.masters().get(&broker) == Some(&self.servers.nodes[id].address);
+        let is_frozen = self.random.one_in(3);
+        if is_frozen {
+            self.load.ledger().is_unplanned = true;
+            self.servers.set_frozen(id, true);
+        } else if is_leader || self.random.one_in(2) {
+            self.servers.stop(id);
+        }
+        self.servers.nodes[id].is_removed = true;
         self.wait_for_servers();
         self.insist(&format!("admin removeMember -b {} -m n{id} --yes", self.masters()[&broker]));
+        check_tolerance(&self.status());
         let new = self.servers.add(&broker, Role::Raft);
         self.insist(&format!("admin addMember -b {} -m {}", self.masters()[&broker], self.servers.peer(new)));
         self.servers.start(new);
+        if is_frozen {
+            self.servers.set_frozen(id, false);
+        }
+        self.check_outsiders(&[id]);
         Some(())
     }
 }

@@ -1,17 +1,20 @@
 //! Builds a trial's cluster, and draws its steps.
 
 mod brokers;
+mod past;
+mod routine;
 mod settings;
 
 use super::Trial;
 use super::facts::{Fact, TOPICS};
 use super::load::{SECRET, USER};
+use super::servers::FILE_HOURS;
 
 /// A step returns `None`, and changes nothing, if it does not apply to the cluster.
 type Step = fn(&mut Trial) -> Option<()>;
 
 /// The steps with their weights.
-const STEPS: [(Step, usize); 16] = [
+const STEPS: [(Step, usize); 25] = [
     (Trial::change_user, 4),
     (Trial::change_permission, 2),
     (Trial::change_topic, 2),
@@ -27,7 +30,16 @@ const STEPS: [(Step, usize); 16] = [
     (Trial::lose_broker, 1),
     (Trial::restart, 2),
     (Trial::use_wrong_directory, 3),
-    (Trial::replace_replica, 1),
+    (Trial::replace_replica, 3),
+    (Trial::pass_days, 2),
+    (Trial::replay, 1),
+    (Trial::open_reader, 1),
+    (Trial::bring_back, 5),
+    (Trial::start_removed, 3),
+    (Trial::restore_broker, 2),
+    (Trial::lose_majority, 2),
+    (Trial::overlap_passwords, 1),
+    (Trial::rekey, 1),
 ];
 
 const QUEUES: &str = "/writeQueues";
@@ -41,6 +53,9 @@ impl Trial {
         }
         self.recover();
         let owner = self.draw_broker();
+        if self.servers.is_previous_release {
+            self.insist("catalog create --yes");
+        }
         self.insist(&format!("catalog move {owner}"));
         for topic in TOPICS {
             let kind = match topic {
@@ -73,7 +88,8 @@ impl Trial {
             self.model.record(&[(Fact::Password("alice"), "first")], true);
             self.model.record(&settings::no_permissions("alice"), true);
         }
-        self.model.record(&[(Fact::Setting("fileReservedTime"), "default")], true);
+        let hours = if self.features.file_setting { FILE_HOURS } else { "default" };
+        self.model.record(&[(Fact::Setting("fileReservedTime"), hours)], true);
         self.recover();
     }
 
@@ -95,7 +111,7 @@ impl Trial {
     fn draw_form(&mut self, own: &str, mqadmin: &str) -> String {
         match self.random.below(4) {
             0 => format!("{mqadmin} -c DefaultCluster"),
-            1 => own.into(),
+            1 if !(self.servers.is_previous_release && own.starts_with("config set")) => own.into(),
             _ => format!("{mqadmin} -b MASTER"),
         }
     }

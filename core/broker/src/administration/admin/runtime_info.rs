@@ -104,6 +104,10 @@ impl<S: Store> Broker<S> {
                 add("unreadyCause", skylark_core::wire::reason::Reason::NoRaftLeader.name().into());
             }
         }
+        #[cfg(all(feature = "raft", not(target_family = "wasm")))]
+        if let Some(entries) = self.replication.raft.as_ref().and_then(|node| node.entries()) {
+            add("lastEntryTerm", entries.last_term_index().0.to_string());
+        }
         if let lost @ 1.. = self.losses.messages() {
             add("lostMessages", lost.to_string());
         }

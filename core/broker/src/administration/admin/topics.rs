@@ -40,7 +40,7 @@ impl<S: Store> Broker<S> {
 
     pub(crate) fn update_topic(&mut self, now: Now, call: Call, config: TopicConfig) -> HandlerResult<S::LogSlice> {
         let mut config = self.tables.topics.validate_update(&self.config, config)?;
-        moving_keys::set_deadline(&mut config, now.wall);
+        moving_keys::record_move(&mut config, now.wall);
         self.set_requested_topic(now, config);
         self.wait_for_topic(now, call, true);
         Ok(None)
@@ -60,7 +60,7 @@ impl<S: Store> Broker<S> {
     fn may_be_slave(&self, caller: &Principal) -> bool {
         let may_replicate = match caller {
             Principal::Operator => true,
-            Principal::User(name) => self.tables.access.peer_secret(name).is_some(),
+            Principal::User(name) => self.tables.access.is_peer(name),
             Principal::Token(_) => false,
             Principal::Anonymous => !self.tables.access.is_authentication_enabled(),
         };

@@ -6,8 +6,11 @@ use skylark_core::prelude::*;
 use skylark_core::record::properties as p;
 use skylark_core::record::{NewRecord, Record};
 use skylark_core::time::Now;
+use skylark_core::topic_attributes::{Recovery, TopicPolicy, set_attribute, set_recovery};
 use skylark_core::wire::body::drain::{DrainStep, MOVED_QUEUE};
-use skylark_core::wire::body::transfer::{INCOMING_QUEUES, IncomingQueue};
+use skylark_core::wire::body::transfer::{
+    HISTORY_ORIGINS, HistoryOrigin, INCOMING_QUEUES, IncomingQueue, add_fences, fences,
+};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::types::TopicConfig;
@@ -19,7 +22,8 @@ use crate::state::put::PutError;
 use crate::state::tables::topics::{MAX_QUEUES, check_name};
 
 impl<S: Store> Broker<S> {
-    /// Gives each listed queue of the source an incoming queue, unless it has one.
+    /// Gives each listed queue of the source an incoming queue, unless it has one. Takes over the source's fences, and
+    /// the retention that still protects its recoverable messages.
     pub(super) fn expect_history(&mut self, step: &DrainStep) -> Result<(), Refusal> {
         check_name("broker", &step.broker)?;
         let topic = self.existing_topic(&step.topic)?;
@@ -43,9 +47,27 @@ impl<S: Store> Broker<S> {
                 queues.push(IncomingQueue { id, source: &step.broker, source_id });
             }
         }
-        let value = IncomingQueue::format(queues.into_iter());
-        self.set_drain_values(&[]);
-        self.set_attributes(&step.topic, &[(INCOMING_QUEUES, &value)]);
+        let mut origins: Vec<_> = HistoryOrigin::list(&topic.config.attributes).collect();
+        for IncomingQueue { id, source_id, .. } in queues.iter().copied().filter(|it| it.source == step.broker) {
+            if let Some(end) = step.offsets.iter().find(|position| position.queue_id == source_id) {
+                origins.retain(|origin| origin.id != id);
+                origins.push(HistoryOrigin { id, source: step.broker.clone(), source_id, source_end: end.offset });
+            }
+        }
+        let mut attributes = topic.config.attributes.clone();
+        set_attribute(&mut attributes, INCOMING_QUEUES, &IncomingQueue::format(queues.into_iter()));
+        set_attribute(&mut attributes, HISTORY_ORIGINS, &HistoryOrigin::format(&origins));
+        add_fences(&mut attributes, fences(&step.attributes));
+        if let Some(moved) = TopicPolicy::of(&step.attributes).recovery {
+            let own = topic.policy.recovery.unwrap_or(moved);
+            let retention = own.retention.union(moved.retention, self.default_retention_ms());
+            set_recovery(&mut attributes, Some(Recovery { retention, until: own.until.max(moved.until) }));
+        }
+        if !self.tables.topics.has_drain_topic() {
+            self.set_drain_values(&[]);
+        }
+        let values: Vec<_> = attributes.iter().map(|(name, value)| (&**name, &**value)).collect();
+        self.set_attributes(&step.topic, &values);
         self.record_arrival(&step.topic, step.since);
         Ok(())
     }

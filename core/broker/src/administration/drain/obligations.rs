@@ -22,11 +22,10 @@ impl<S: Store> Broker<S> {
             let end = transactions.half_topic().map_or(0, |key| self.log.queues().next_offset(key, 0));
             transactions.open_and_gaps(end).0
         });
-        let in_transit = self.tables.topics.get(DRAIN_TOPIC).map_or(0, |topic| self.count_unread(topic));
         let deferred = [
             (Kind::DelayLevels, Some(levels)),
             (Kind::Timers, timers),
-            (Kind::InTransit, Some(in_transit)),
+            (Kind::InTransit, Some(self.count_in_transit())),
             (Kind::Transactions, open),
         ];
         let mut all = Vec::from(deferred.map(|(kind, count)| Obligation::new(kind, "", "", count)));
@@ -95,6 +94,10 @@ impl<S: Store> Broker<S> {
             add(Kind::InFlight, group, in_flight.saturating_sub(unclaimed));
             add(Kind::Unclaimed, group, unclaimed);
         }
+    }
+
+    pub(super) fn count_in_transit(&self) -> u64 {
+        self.tables.topics.get(DRAIN_TOPIC).map_or(0, |topic| self.count_unread(topic))
     }
 
     fn count_unread(&self, topic: &Topic) -> u64 {

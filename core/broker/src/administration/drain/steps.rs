@@ -18,7 +18,9 @@ use skylark_store::{Store, Table};
 
 use crate::state::refusals::bad_body;
 use crate::state::refusals::not_master;
-use crate::state::tables::drain_state::{FLOOR_PREFIX, FORMER_HOMES, PAUSED, RECALL_EPOCH, SEALED_AT, STATE};
+use crate::state::tables::drain_state::{
+    COMMITTED, FLOOR_PREFIX, FORMER_HOMES, NEXT_HOME, PAUSED, RECALL_EPOCH, SEALED_AT, STATE,
+};
 use crate::state::tables::topics::{WRITE, check_characters};
 use crate::{Broker, HandlerResult};
 
@@ -28,6 +30,8 @@ const READ_ONLY: &str = "readOnly";
 /// The number of light queues that one `ListLite` step examines.
 const LITE_PAGE: usize = 4096;
 const MAX_FORMER_HOMES: usize = 64;
+/// The time without a request after which the command that drove a drain counts as gone, in ms.
+const STALL_MS: u64 = 5000;
 
 impl<S: Store> Broker<S> {
     pub(crate) fn drain_status(&mut self, query: &[u8]) -> HandlerResult<S::LogSlice> {
@@ -37,6 +41,7 @@ impl<S: Store> Broker<S> {
                 return Err(not_master());
             }
             let query = DrainQuery::decode(query).map_err(|reason| bad_body("drain", &reason))?;
+            self.observations.drain_driven_at = Some(self.now.mono);
             obligations = self.obligations(&query.readers);
         }
         let text = |key| self.tables.topics.drain_value(key).unwrap_or_default();
@@ -45,7 +50,9 @@ impl<S: Store> Broker<S> {
             broker: self.config.name.clone(),
             cluster: self.config.cluster.clone(),
             former_homes: self.former_lite_homes().map(String::from).collect(),
+            is_committed: Some(!text(COMMITTED).is_empty()),
             log_end: self.log.end().0,
+            next_home: text(NEXT_HOME).into(),
             obligations,
             paused: text(PAUSED).into(),
             read_only: text(READ_ONLY).split_terminator(';').map(String::from).collect(),
@@ -56,9 +63,19 @@ impl<S: Store> Broker<S> {
         Ok(Some(Reply::Body(status.encode())))
     }
 
+    /// Returns whether messages are in transit or lite topics are paused, although no command drives the drain.
+    pub fn is_drain_stalled(&self, now: Now) -> bool {
+        let topics = &self.tables.topics;
+        self.drain_state() == DrainState::Draining
+            && !self.is_slave()
+            && self.observations.drain_driven_at.is_none_or(|at| now.mono.ms_since(at) >= STALL_MS)
+            && (topics.drain_value(PAUSED).is_some() || self.count_in_transit() > 0)
+    }
+
     pub(crate) fn run_drain_step(&mut self, now: Now, call: Call, body: &[u8]) -> HandlerResult<S::LogSlice> {
         let step = DrainStep::decode(body).map_err(|reason| bad_body("drain", &reason))?;
         self.check_drain_step(&step)?;
+        self.observations.drain_driven_at = Some(now.mono);
         let topic = &*step.topic;
         let time = &now.wall.0.to_string();
         match step.action {
@@ -67,7 +84,7 @@ impl<S: Store> Broker<S> {
                 // Saving the offsets after each page would prolong the pause.
                 return match step.cursor {
                     Some(_) => self.reply_when_committed(call, Reply::Done),
-                    None => self.reply_when_durable(call, Table::ConsumerOffsets),
+                    None => self.save_offsets_and_reply(call),
                 };
             }
             DrainAction::Start if self.drain_state() == DrainState::Active => self.start_drain(time),
@@ -79,9 +96,10 @@ impl<S: Store> Broker<S> {
                 self.reply_when_log_is_durable(now, call);
                 return Ok(None);
             }
-            DrainAction::Retire if !self.obligations(&[]).is_empty() => {
+            DrainAction::Commit | DrainAction::Retire if !self.obligations(&[]).is_empty() => {
                 return Err(conflict("the broker has new messages to deliver"));
             }
+            DrainAction::Commit => self.set_drain_values(&[(COMMITTED, time)]),
             DrainAction::Retire | DrainAction::Abandon => {
                 self.set_drain_values(&[(STATE, DrainState::Retired.name())]);
                 self.wake_readers(now);
@@ -92,7 +110,7 @@ impl<S: Store> Broker<S> {
             DrainAction::ExpectHistory => self.expect_history(&step)?,
             DrainAction::SkipHistory => {
                 self.skip_history(topic, &self.incoming_queues(topic, &step.broker));
-                return self.reply_when_durable(call, Table::ConsumerOffsets);
+                return self.save_offsets_and_reply(call);
             }
             DrainAction::AdoptHistory => self.adopt_history(now, &step)?,
             DrainAction::ExpectLite => {
@@ -101,14 +119,18 @@ impl<S: Store> Broker<S> {
             }
             DrainAction::PauseLite => {
                 self.record_lite_since(topic);
-                self.set_drain_values(&[(PAUSED, topic)]);
+                self.set_drain_values(&[(PAUSED, topic), (NEXT_HOME, "")]);
                 self.offer_lite_backlogs();
             }
             DrainAction::ListLite => return Ok(Some(Reply::Body(self.list_lite(&step).encode()))),
+            DrainAction::CommitLite => {
+                check_characters("broker", &step.broker)?;
+                self.set_drain_values(&[(NEXT_HOME, &step.broker)]);
+            }
             DrainAction::AdoptLite => self.adopt_lite(&step)?,
             DrainAction::ReleaseLite => {
                 self.set_attributes(topic, &[(LITE_SINCE, LITE_MOVED)]);
-                self.set_drain_values(&[(PAUSED, "")]);
+                self.set_drain_values(&[(PAUSED, ""), (NEXT_HOME, "")]);
                 self.remove_lite_offsets(topic);
                 // An error makes the clients of lite groups and the readers look up the new home.
                 self.on_parent_deleted(topic);
@@ -117,6 +139,14 @@ impl<S: Store> Broker<S> {
         }
         self.wait_for_topic(now, call, true);
         Ok(None)
+    }
+
+    fn save_offsets_and_reply(&mut self, call: Call) -> HandlerResult<S::LogSlice> {
+        if !self.is_raft_node() {
+            self.sync_table_versions();
+            self.writer.save_now(&[Table::ConsumerOffsets]);
+        }
+        self.reply_when_durable(call, Table::ConsumerOffsets)
     }
 
     fn check_drain_step(&self, step: &DrainStep) -> Result<(), Refusal> {
@@ -128,10 +158,14 @@ impl<S: Store> Broker<S> {
             self.existing_topic(&step.topic)?;
         }
         let state = self.drain_state();
+        let value = |key| self.tables.topics.drain_value(key);
         let is_allowed = match step.action {
-            A::Retire | A::Abandon | A::Export => self.tables.topics.drain_value(SEALED_AT).is_some(),
+            A::Start | A::Cancel if value(COMMITTED).is_some() => false,
+            A::PauseLite if value(NEXT_HOME).is_some_and(|home| home != step.broker) => false,
+            A::CommitLite => value(PAUSED) == Some(&step.topic),
+            A::Commit | A::Retire | A::Abandon | A::Export => value(SEALED_AT).is_some(),
             A::SetOffsets | A::Start | A::AdoptLite | A::SkipHistory | A::AdoptHistory => state != DrainState::Retired,
-            A::Cancel => state != DrainState::Retired && self.tables.topics.drain_value(PAUSED).is_none(),
+            A::Cancel => state != DrainState::Retired && value(PAUSED).is_none(),
             A::Seal | A::PauseLite => state == DrainState::Draining,
             A::ExpectLite | A::ExpectHistory => state == DrainState::Active,
             A::ListLite | A::ReleaseLite => self.is_lite_frozen(&step.topic),

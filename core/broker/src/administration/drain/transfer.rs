@@ -44,6 +44,7 @@ impl<S: Store> Broker<S> {
         }
         self.check_group_topic(call, name)?;
         let cursor = ReadCursor::decode(body).map_err(|reason| bad_body("drain", &reason))?;
+        self.observations.drain_driven_at = Some(self.now.mono);
         let Some(topic) = self.tables.topics.get(name).cloned() else { return Ok(Some(Reply::Done)) };
         let mut slices = Vec::new();
         let queues = self.log.queues();

@@ -4,6 +4,7 @@ pub mod assignment;
 pub mod batch;
 #[cfg(feature = "grpc")]
 pub mod delivery;
+mod fences;
 pub mod lease;
 pub mod light;
 pub mod offsets;

@@ -16,9 +16,9 @@ use alloc::sync::Arc;
 use core::ops::Range;
 
 use super::batch::{PopResponse, pop_reply};
-use super::lease;
 use super::scan::{PullBatch, ScanLimits};
 use super::sharing::FilteredScan;
+use super::{fences, lease};
 use crate::commit::IfUnsaved;
 use crate::state::clients::filter::Filter;
 use crate::state::clients::quotas::QuotaKey;
@@ -29,6 +29,7 @@ use crate::state::refusals::not_master;
 use crate::state::tables::offsets::in_flight::GroupQueue;
 use crate::state::tables::topics::RETRY;
 use crate::{Broker, HandlerResult};
+use skylark_core::catalog::HAS_CATALOG;
 use skylark_core::config::MAX_IN_FLIGHT_PER_QUEUE;
 use skylark_core::ids::ConnId;
 use skylark_core::prelude::*;
@@ -47,6 +48,7 @@ const MAX_FILTERED_BACKLOG: i64 = 64;
 const MAX_SCANS: usize = 8;
 
 /// The messages that a pop has collected so far.
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 struct PopBatch<L> {
     delivered: Delivered<L>,
     bytes: usize,
@@ -62,6 +64,8 @@ struct PopBatch<L> {
     is_closed: bool,
     /// Whether members that pull may own some of the queues.
     has_owners: bool,
+    /// Whether some queue waits at a fence.
+    is_fenced: bool,
     missing: Option<CacheMiss>,
 }
 
@@ -129,6 +133,7 @@ impl<S: Store> Broker<S> {
             has_more: false,
             is_closed: false,
             has_owners: pop.kind != PopKind::Peek && self.may_have_owners(&pop.group),
+            is_fenced: false,
             missing: None,
         };
         let queues = |key: TopicKey| {
@@ -150,6 +155,18 @@ impl<S: Store> Broker<S> {
         }
         if is_by_level {
             sort_by(&mut steps, |a, b| order.compare(a.2, b.2).then(a.0.cmp(&b.0)));
+        }
+        if HAS_CATALOG && order.is_by_priority() && self.tables.topics.has_drain_topic() {
+            // A queue of moved history has the level of its origin, and older messages than that level's own queue.
+            let origins = self.history_origins(self.log.queues().topic_name(pop.topic));
+            let level = |(_, key, id): &(usize, TopicKey, u32)| {
+                origins.iter().find(|it| it.id == *id && *key == pop.topic).map_or(*id, |it| it.source_id)
+            };
+            sort_by(&mut steps, |a, b| {
+                let by_part = a.0.cmp(&b.0);
+                let by_level = order.compare(level(a), level(b));
+                if is_by_level { by_level.then(by_part) } else { by_part.then(by_level) }.then(b.2.cmp(&a.2))
+            });
         }
         for (part, key, id) in steps {
             let group_queue = &mut group_queues[part];
@@ -250,6 +267,13 @@ impl<S: Store> Broker<S> {
         let Some(Range { start, end: max }) = self.poppable_range(now, pop, key, group_queue, batch)? else {
             return Ok(());
         };
+        let Ok(fence) = self.fence_for_pop(pop, queue, start).map_err(|missing| batch.missing = Some(missing)) else {
+            return Ok(());
+        };
+        if HAS_CATALOG && fence == start as u64 {
+            batch.is_fenced = true;
+            return Ok(());
+        }
         let is_notification = pop.kind == PopKind::Notification;
         if is_notification && self.is_filtered_out(pop, group_queue, key, start..max) {
             return Ok(());
@@ -273,6 +297,7 @@ impl<S: Store> Broker<S> {
                     return Ok(());
                 }
             };
+        scanned.stop_at(fence);
         self.log.record_corruption(core::mem::take(&mut scanned.corrupt));
         let messages = self.select_messages(now, pop, key, group_queue, &mut scanned);
         let next = scanned.next as i64;
@@ -463,7 +488,12 @@ impl<S: Store> Broker<S> {
                 }
             }
             None => {
-                self.parked.pops.park(if batch.has_more { now.mono.plus_ms(1) } else { pop.deadline }, pop);
+                let wake_at = match () {
+                    () if batch.has_more => now.mono.plus_ms(1),
+                    () if HAS_CATALOG && batch.is_fenced => pop.deadline.min(now.mono.plus_ms(fences::RETRY_MS)),
+                    () => pop.deadline,
+                };
+                self.parked.pops.park(wake_at, pop);
                 return Ok(None);
             }
         };

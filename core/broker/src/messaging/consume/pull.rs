@@ -7,6 +7,7 @@
 //! - A slave does not move a consumer group past messages that its master may still have.
 //! - A pull of a light queue creates no consumer group. A pull by [`READER_GROUP`] stores nothing at all.
 
+use super::fences;
 use super::restart::PositionCheck;
 use super::scan::{PullBatch, ScanLimits};
 use crate::state::clients::filter::{Filter, FilterText};
@@ -19,6 +20,7 @@ use crate::state::source::Source;
 use crate::state::tables::subscription_groups::check_group_name;
 use crate::state::tables::topics::{READ, RETRY};
 use crate::{Broker, HandlerResult};
+use skylark_core::catalog::HAS_CATALOG;
 use skylark_core::ids::{Call, ConnId, LogPos};
 use skylark_core::planted::{Bug, planted};
 use skylark_core::prelude::*;
@@ -341,9 +343,16 @@ impl<S: Store> Broker<S> {
         {
             return Err(unavailable(reason));
         }
-        if at_end && reset.is_none() && pull.deadline > now.mono && self.parked.pulls.len() < self.config.max_held_pulls
-        {
-            self.parked.pulls.park(pull.deadline, pull);
+        let fence = match reset.map_or_else(|| self.fence_for_pull(&pull, offset), |_| Ok(u64::MAX)) {
+            Ok(fence) => fence,
+            Err(missing) => return self.resume_pull_after(missing, pull),
+        };
+        let is_fenced = HAS_CATALOG && offset >= min as i64 && offset as u64 == fence;
+        let can_park = pull.deadline > now.mono && self.parked.pulls.len() < self.config.max_held_pulls;
+        if (at_end || is_fenced) && reset.is_none() && can_park {
+            let deadline =
+                if is_fenced { pull.deadline.min(now.mono.plus_ms(fences::RETRY_MS)) } else { pull.deadline };
+            self.parked.pulls.park(deadline, HeldPull { deadline, ..pull });
             return Ok(None);
         }
         let (code, remark, next, slices) = if let Some(offset) = reset {
@@ -364,6 +373,8 @@ impl<S: Store> Broker<S> {
             (Code::PULL_OFFSET_MOVED, "OFFSET_TOO_SMALL", min, Vec::new())
         } else if at_end {
             (Code::PULL_NOT_FOUND, "OFFSET_OVERFLOW_ONE", max, Vec::new())
+        } else if is_fenced {
+            (Code::PULL_NOT_FOUND, "FENCED", offset as u64, Vec::new())
         } else if offset as u64 > max {
             (Code::PULL_OFFSET_MOVED, "OFFSET_OVERFLOW_BADLY", max, Vec::new())
         } else {
@@ -374,6 +385,7 @@ impl<S: Store> Broker<S> {
                 Source::Light(name) => self.scan_light(name, from, limits, &pull.filter),
             };
             if let Ok(batch) = &mut batch {
+                batch.stop_at(fence);
                 self.log.record_corruption(core::mem::take(&mut batch.corrupt));
                 if self.may_mix_deleted_topics(&pull.source) {
                     batch.slices.retain(|slice| Record::parse(slice.as_ref()).is_ok_and(|it| self.is_readable(&it.0)));

@@ -5,12 +5,14 @@
 
 use crate::Broker;
 use crate::state::tables::topics::Topic;
+use skylark_core::catalog::HAS_CATALOG;
 use skylark_core::prelude::*;
 use skylark_core::record::properties::{self, SHARDING_KEY, SystemProperties};
 use skylark_core::record::{batch, java_hash};
 use skylark_core::time::Unix;
 use skylark_core::topic_attributes::TopicType;
 use skylark_core::wire::body::placement::{KEYS_MOVING, MAX_KEY_ROUTE_AGE_MS, PAUSED, key_queue, parse_key_queues};
+use skylark_core::wire::body::transfer::add_fences;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::names::BRIDGE_GROUP_PREFIX;
 use skylark_core::wire::reason::Reason;
@@ -22,11 +24,13 @@ use skylark_store::Store;
 /// Time for which the new queues are enforced, in ms. Apache's clients refresh their routes every 30 s.
 const ENFORCE_MS: i64 = MAX_KEY_ROUTE_AGE_MS + 5_000;
 
-/// Appends the deadline to newly set queues in [`KEYS_MOVING`].
-pub fn set_deadline(config: &mut TopicConfig, now: Unix) {
-    for (name, value) in &mut config.attributes {
-        if name == KEYS_MOVING && value != PAUSED && !value.contains('@') {
-            *value = format!("{value}@{}", now.0 + ENFORCE_MS);
+/// Appends the deadline to newly set queues in [`KEYS_MOVING`], and records the move as a fence.
+pub fn record_move(config: &mut TopicConfig, now: Unix) {
+    let is_new = |value: &str| value != PAUSED && !value.contains('@');
+    if let Some((_, value)) = config.attributes.iter_mut().find(|(name, value)| name == KEYS_MOVING && is_new(value)) {
+        *value = format!("{value}@{}", now.0 + ENFORCE_MS);
+        if HAS_CATALOG {
+            add_fences(&mut config.attributes, [now]);
         }
     }
 }

@@ -1,11 +1,13 @@
 //! Suspended requests: pulls and pops that wait for a message, and requests that wait for a load from storage.
 
+pub mod fences;
 mod load_requests;
 pub mod loads;
 pub mod pops;
 pub mod pulls;
 pub mod reads;
 
+use fences::Fences;
 use loads::Loads;
 use pops::HeldPop;
 use pulls::HeldPull;
@@ -27,6 +29,8 @@ pub struct ParkedRequests<F> {
     pub pulls: ParkedReads<HeldPull>,
     /// Pop and notification requests that wait for a message.
     pub pops: ParkedReads<HeldPop>,
+    /// The fences at which pulls and pops wait.
+    pub fences: Fences,
     /// Storage reads in progress, with the requests that wait for their data.
     pub loads: Loads<F>,
     /// The loads that repeated sends have started since the last periodic scan.
@@ -40,6 +44,7 @@ impl<F> Default for ParkedRequests<F> {
         Self {
             pulls: ParkedReads::default(),
             pops: ParkedReads::default(),
+            fences: Fences::default(),
             loads: Loads::default(),
             dedup_loads: OrdSet::new(),
             commits: Vec::new(),

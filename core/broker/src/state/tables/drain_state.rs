@@ -6,7 +6,7 @@ use skylark_core::ids::QueueOffset;
 use skylark_core::prelude::*;
 use skylark_core::wire::body::drain::{DrainState, LITE_INCOMING, LITE_MOVED, MOVED_QUEUE};
 use skylark_core::wire::body::placement::{LITE_SINCE, REPLACED_BROKERS, parse_replaced};
-use skylark_core::wire::body::transfer::IncomingQueue;
+use skylark_core::wire::body::transfer::{HistoryOrigin, IncomingQueue};
 use skylark_core::wire::light::LiteTopic;
 use skylark_core::wire::names::{DRAIN_TOPIC, READER_GROUP, TOOLS_GROUP};
 use skylark_core::wire::reply::Refusal;
@@ -22,6 +22,10 @@ pub(crate) const SEALED_AT: &str = "sealedAt";
 /// The last value of [`SEALED_AT`], which outlasts an undo.
 pub(crate) const RECALL_EPOCH: &str = "recallEpoch";
 pub(crate) const PAUSED: &str = "paused";
+/// The broker that has all messages of the paused lite topics, and must become their home.
+pub(crate) const NEXT_HOME: &str = "nextHome";
+/// Set once the other brokers may serve the history, so that the drain cannot be undone.
+pub(crate) const COMMITTED: &str = "committed";
 /// The brokers whose lite topics this broker has adopted, separated by semicolons.
 pub(crate) const FORMER_HOMES: &str = "formerHomes";
 /// Followed by a parent's name.
@@ -73,6 +77,13 @@ impl<S: Store> Broker<S> {
         let attributes = self.topic_config(topic).into_iter().flat_map(|config| &config.attributes);
         let entries = attributes.filter(|(name, _)| name == REPLACED_BROKERS).flat_map(|(_, value)| value.split(';'));
         entries.filter_map(parse_replaced).map(|(name, _)| name)
+    }
+
+    /// Returns the origins of a topic's read-only queues that have the history of a drained broker.
+    pub fn history_origins(&self, topic: &str) -> Vec<HistoryOrigin> {
+        self.topic_config(topic).map_or_default(|config| {
+            HistoryOrigin::list(&config.attributes).filter(|it| it.id as i32 >= config.write_queues).collect()
+        })
     }
 
     /// Returns a value that changes whenever this broker's timer messages may move.

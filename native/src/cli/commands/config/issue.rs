@@ -28,7 +28,7 @@ pub(super) const CA_KEY: &str = "ca.key";
 pub(super) const ADMIN_ENVIRONMENT: &str = "admin.env";
 pub(super) const SCRAPE_FILE: &str = "prometheus.yml";
 pub(super) const SERVER_CA: &str = "server/ca.pem";
-pub(super) const SETTINGS: &str = "server/broker.conf";
+pub(crate) const SETTINGS: &str = "server/broker.conf";
 pub(super) const CERTIFICATE: &str = "server/server.pem";
 pub(super) const KEY: &str = "server/server.key";
 
@@ -45,7 +45,7 @@ pub(super) fn write_error(path: &Path) -> impl FnOnce(io::Error) -> CommandError
 }
 
 /// Replaces a file at once, because a running server may read it at any time.
-pub(super) fn replace_file(path: &Path, text: &str, permissions: Permissions) -> Result<(), CommandError> {
+pub(crate) fn replace_file(path: &Path, text: &str, permissions: Permissions) -> Result<(), CommandError> {
     let new = path.with_added_extension("new");
     drop(fs::remove_file(&new));
     write_new(&new, text)?;

@@ -21,7 +21,7 @@ use skylark_tools::terminal::table::Table;
 use skylark_tools::terminal::{CommandError, print_line};
 
 pub(super) use self::hosts::HostFiles;
-pub(super) use self::issue::parse_name;
+pub(super) use self::issue::{SETTINGS, parse_name, replace_file};
 pub(super) use self::renew::Renew;
 use crate::cli::cluster_access;
 use crate::cli::peers::Peers;

@@ -1,6 +1,8 @@
 //! `skylark peers`: the routine operations on the hosts of a cluster.
 
 mod can_stop;
+mod recover;
+mod rekey;
 mod replace;
 
 use clap::{Args, Subcommand};
@@ -10,7 +12,8 @@ use skylark_tools::terminal::CommandError;
 #[derive(Debug, Args)]
 #[command(
     arg_required_else_help = true,
-    after_help = "Examples:\n  skylark peers can-stop 10.0.0.2\n  skylark peers replace mq 10.0.0.2 10.0.0.4"
+    after_help = "Examples:\n  skylark peers can-stop 10.0.0.2\n  skylark peers replace mq 10.0.0.2 10.0.0.4\n  \
+    skylark peers recover broker-a\n  skylark peers rekey mq"
 )]
 pub(crate) struct PeersCommand {
     #[command(subcommand)]
@@ -27,6 +30,12 @@ enum Action {
     /// Replace a host by one with a new address, in the Raft group, the certificate and the settings. Safe to repeat.
     #[command(after_help = "Example:\n  skylark peers replace mq 10.0.0.2 10.0.0.4")]
     Replace(replace::Replace),
+    /// Continue a Raft group from a surviving node after the permanent loss of its majority. Asks for confirmation.
+    #[command(after_help = "Example:\n  skylark peers recover broker-a --dry-run")]
+    Recover(recover::Recover),
+    /// Change the credentials with which the servers authenticate each other, without a restart. Safe to repeat.
+    #[command(after_help = "Example:\n  skylark peers rekey mq")]
+    Rekey(rekey::Rekey),
 }
 
 impl PeersCommand {
@@ -34,6 +43,8 @@ impl PeersCommand {
         match self.command {
             Action::CanStop(command) => command.run().await,
             Action::Replace(command) => command.run().await,
+            Action::Recover(command) => command.run().await,
+            Action::Rekey(command) => command.run().await,
         }
     }
 }

@@ -12,7 +12,7 @@ use skylark_admin::CommandError::Refused;
 use skylark_admin::Invocation;
 use skylark_admin::diagnosis::diagnose;
 use skylark_admin::diagnosis::replication::{RaftGroup, RaftPeer};
-use skylark_admin::diagnosis::survey::{self, ReplicaSet};
+use skylark_admin::diagnosis::survey::{self, Details, ReplicaSet};
 use skylark_core::config::raft::{member_name, parse_member, parse_members};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::request::Request;
@@ -61,8 +61,10 @@ impl Replace {
         let Self { old, new, .. } = &self;
         let files = HostFiles::read(&self.dir)?;
         let is_old_listed = files.lists(old);
-        let files = files.replace_host(old, new)?;
         let prober = self.cluster.invocation(Some(DEFAULT_TIMEOUT))?;
+        // The files list only the hosts of the first group.
+        let is_added_group = !is_old_listed && !files.lists(new) && self.is_in_added_group(&prober).await;
+        let files = if is_added_group { files } else { files.replace_host(old, new)? };
         let mut patience = Patience::new(self.wait);
         let plan = self.plan(&prober, &files, &mut patience).await?;
         if !is_old_listed && plan.add.is_none() && plan.remove.is_none() {
@@ -72,15 +74,23 @@ impl Replace {
             ));
             return Ok(());
         }
-        self.confirm(&plan)?;
+        self.confirm(&plan, is_added_group)?;
         if self.confirmation.dry_run {
             print_line("Dry run: nothing was changed.");
             return Ok(());
         }
         Renew { dir: self.dir.clone(), names: vec![new.clone()] }.renew()?;
         self.change_members(&prober, &files, plan, &mut patience).await?;
-        files.write()?;
         let dir = self.dir.display();
+        if is_added_group {
+            print_line(&format!(
+                "Replaced {old} by {new}. The group tolerates one failure fewer until {new} has the data. Next:\n  \
+                 1. Replace {old} by {new} in the peers of this group's hosts.\n  \
+                 2. Copy {dir}/server to {new}, and start it."
+            ));
+            return Ok(());
+        }
+        files.write()?;
         print_line(&format!(
             "Replaced {old} by {new}. The group tolerates one failure fewer until {new} has the data. Next:\n  \
              1. Copy {dir}/server to all hosts, and start the new host {new}.\n  \
@@ -90,8 +100,19 @@ impl Replace {
         Ok(())
     }
 
+    /// Returns whether one of the two hosts is a member of a group that `join` has added.
+    async fn is_in_added_group(&self, prober: &Invocation) -> bool {
+        let survey = survey::collect(prober, &[]).await;
+        let is_added = |set: &&ReplicaSet| set.responding().any(|(_, details)| is_added(details));
+        survey.sets.iter().filter(is_added).filter_map(RaftGroup::from_set).any(|group| self.has_either_host(&group))
+    }
+
+    fn has_either_host(&self, group: &RaftGroup) -> bool {
+        group.members.iter().any(|member| [&self.old, &self.new].contains(&&HostName::of(&member.address)))
+    }
+
     /// Prints the plan, and asks before it removes a running member.
-    fn confirm(&self, plan: &Plan) -> Result<(), CommandError> {
+    fn confirm(&self, plan: &Plan, is_added_group: bool) -> Result<(), CommandError> {
         let Self { old, new, .. } = self;
         print_line(&format!("Plan:\n  Add {new} to the certificate"));
         if let Some(member) = &plan.add {
@@ -100,7 +121,9 @@ impl Replace {
         if let Some(RaftPeer { id, address, state, .. }) = &plan.remove {
             print_sentence(&format!("  Remove the member {id}-{address}, whose state is {state}"));
         }
-        print_line(&format!("  Replace {old} by {new} in the files in {}", self.dir.display()));
+        if !is_added_group {
+            print_line(&format!("  Replace {old} by {new} in the files in {}", self.dir.display()));
+        }
         match &plan.remove {
             Some(member) if member.state == "leader" => Err(CommandError::Failed(format!(
                 "{old} is the leader, so nothing was changed; stop it after `skylark peers can-stop {old}`, then repeat the command"
@@ -163,9 +186,12 @@ impl Replace {
         let (leader, details) = set.master()?;
         let own = group.members.iter().find(|member| member.state == "leader")?;
         let host = HostName::of(&own.address);
-        details
-            .setting::<String>("peers")
-            .filter(|peers| !peers.is_empty() && (host == self.old || files.lists(&host)))?;
+        let is_selected = if files.lists(&self.new) {
+            !is_added(details) && (host == self.old || files.lists(&host))
+        } else {
+            is_added(details) && self.has_either_host(&group)
+        };
+        details.setting::<String>("peers").filter(|peers| !peers.is_empty() && is_selected)?;
         let port = own.address.rsplit_once(':')?.1.parse().ok()?;
         // The leader's settings still have any member that `removeMember` has removed since its start.
         let configured = details.settings.get("dLegerPeers").and_then(|text| parse_members(text).ok());
@@ -178,6 +204,10 @@ impl Replace {
             remove: group.members.into_iter().find(|member| HostName::of(&member.address) == self.old),
         })
     }
+}
+
+fn is_added(details: &Details) -> bool {
+    details.settings.get("join").is_some_and(|namesrvs| !namesrvs.is_empty())
 }
 
 async fn wait(patience: &mut Patience, reason: &str) -> Result<(), CommandError> {

@@ -6,6 +6,7 @@ use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, HeaderValue};
 use skylark_core::auth::{AccessControl, Principal, Token};
 use skylark_core::time::Unix;
+use skylark_core::wire::frame::Frame;
 use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::request::Request;
@@ -15,6 +16,7 @@ use crate::clock::Clock;
 use crate::server::http::HttpRouter;
 use crate::server::http::peer::Peer;
 use crate::server::http::request::RequestHead;
+use crate::server::old_passwords;
 use crate::server::sign_ins::{Protocol, SignIn};
 
 pub(in crate::server::http) struct Gate<'a> {
@@ -37,8 +39,8 @@ impl Gate<'_> {
         caller.permit(Some(&access), || Clock::default().now().wall, &Request::BrokerInfo)
     }
 
-    /// Checks that the sender may read all messages and users.
-    pub(in crate::server::http) async fn permit_backup(&self, headers: &HeaderMap) -> Result<(), ApiError> {
+    /// Checks that the sender may read or replace all messages and users.
+    pub(in crate::server::http) async fn permit_maintenance(&self, headers: &HeaderMap) -> Result<(), ApiError> {
         let access = self.router.acl.access();
         // Without users, a broker ignores credentials.
         let is_ignored = |value: &HeaderValue| access.is_none() && value.as_bytes().starts_with(b"Basic ");
@@ -87,6 +89,10 @@ impl auth::Gate for Gate<'_> {
             self.router.acl.admit_subject(&token, reservation)?;
         }
         Ok(token)
+    }
+
+    fn identify_old(&self, access: &AccessControl, frame: &Frame<'_>) -> Option<Principal> {
+        old_passwords::identify(access, frame, self.peer.addrs().peer.ip())
     }
 
     fn on_refused(&self, user: &str, reason: Option<Reason>) {

@@ -5,9 +5,9 @@
 //! - A stream gets only complete events, so a broker that fails does not interrupt the others.
 //! - The client gets a warning when a broker cannot be read, and when one leaves (WEB-3).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -58,6 +58,7 @@ pub(in crate::server::http) struct Remotes {
     /// The scopes of the brokers that have a task. A task returns its scope.
     followed: BTreeSet<u32>,
     tasks: JoinSet<u32>,
+    positions: Arc<Positions>,
     /// Created with the first task, because most topics need none.
     updates: Option<(mpsc::Sender<Update>, mpsc::Receiver<Update>)>,
 }
@@ -76,7 +77,14 @@ impl Remotes {
             topic: target.topic.clone(),
             tags: params.tags.clone(),
         });
-        Box::new(Self { origin, names, followed: BTreeSet::new(), tasks: JoinSet::new(), updates: None })
+        Box::new(Self {
+            origin,
+            names,
+            followed: BTreeSet::new(),
+            tasks: JoinSet::new(),
+            positions: Arc::default(),
+            updates: None,
+        })
     }
 
     fn current_names(&mut self) -> Result<Vec<String>, ApiError> {
@@ -91,7 +99,8 @@ impl Remotes {
         self.followed.insert(position.scope);
         let origin = Arc::clone(&self.origin);
         let updates = self.updates.get_or_insert_with(|| mpsc::channel(1)).0.clone();
-        let reader = RemoteReader { origin, name: name.into(), position, updates, outage: None };
+        let positions = Arc::clone(&self.positions);
+        let reader = RemoteReader { origin, name: name.into(), position, positions, updates, outage: None };
         self.tasks.spawn(reader.run(events, self.names.clone()));
     }
 }
@@ -132,6 +141,7 @@ impl remote::Remotes<Charge> for Remotes {
     }
 
     fn follow_route(&mut self, position: &mut Position) -> Result<Option<Value>, ApiError> {
+        lock(&self.positions).clone_from(&position.others);
         for name in self.current_names()? {
             let first = Position::new(&name, &self.origin.topic);
             if !self.followed.contains(&first.scope) {
@@ -172,11 +182,19 @@ impl remote::Remotes<Charge> for Remotes {
     }
 }
 
+/// The latest position on each other broker, by scope.
+type Positions = Mutex<BTreeMap<u32, Position>>;
+
+fn lock(positions: &Positions) -> MutexGuard<'_, BTreeMap<u32, Position>> {
+    positions.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 /// Follows the topic on one broker.
 struct RemoteReader {
     origin: Arc<ClientRequest>,
     name: Arc<str>,
     position: Position,
+    positions: Arc<Positions>,
     updates: mpsc::Sender<Update>,
     /// The start of the current outage, and whether the client has been warned.
     outage: Option<(Instant, bool)>,
@@ -208,6 +226,7 @@ impl RemoteReader {
         loop {
             let event = events.next().await?;
             self.position = event.position.clone();
+            lock(&self.positions).insert(self.position.scope, self.position.clone());
             self.outage = None;
             // The stream aborts this task when it ends.
             let _ = self.updates.send(Update::Event(Arc::clone(&self.name), event)).await;
@@ -215,11 +234,10 @@ impl RemoteReader {
     }
 
     async fn resume(&self) -> Result<Events, Failure> {
-        let start = match self.position.start() {
-            Some(Start::Time(time)) => format!("from={}", time.0),
-            Some(_) => "from=first".into(),
-            None => format!("lastEventId={}", self.position),
-        };
+        // The broker may have the history of another one, and continues where the stream has stopped there.
+        let mut position = Position { others: lock(&self.positions).clone(), ..self.position.clone() };
+        position.others.remove(&position.scope);
+        let start = format!("lastEventId={position}");
         Ok(timeout(OPEN_TIMEOUT, self.origin.open(&self.name, &start)).await.map_err(|_| "it did not respond")??.1)
     }
 }

@@ -56,6 +56,11 @@ impl Tcp {
         Self { tls, ..Self::default() }
     }
 
+    /// Like [`Self::new`], but each response must be complete within `limit`.
+    pub fn with_limit(tls: Option<Connector>, limit: Duration) -> Self {
+        Self { time_limit: Some(limit), ..Self::new(tls) }
+    }
+
     /// Connects to a server, through the front door if the cluster is behind one.
     async fn dial(&self, address: &str) -> io::Result<Socket> {
         let doors = self.front_doors.borrow().clone();

@@ -16,6 +16,8 @@ pub struct Identity {
     pub segment_size: u64,
     /// The ID that this node proposes if its group has none. Never 0.
     pub candidate_id: u64,
+    /// The group that a restore has taken this node out of, or 0.
+    pub former_id: u64,
     /// The recent reasons for rejecting a connection, each with the peer's id (0 if unknown) and its latest time.
     pub rejections: OrdMap<String, (u64, Instant)>,
     /// Whether a leader has reported that this node is not a member, and no leader has contacted the node since.

@@ -244,7 +244,7 @@ impl RaftNode {
         let mut node = Self {
             id: config.id,
             address: broker.address_for_peers(),
-            identity: Identity::new(seed),
+            identity: Identity { former_id: config.former_group_id, ..Identity::new(seed) },
             state: NodeState::Recovering,
             has_lost_commits: false,
             meta,

@@ -46,6 +46,8 @@ pub type GroupTopics = OrdMap<String, OrdSet<String>>;
 /// The offsets of all consumer groups.
 #[derive(Clone, Debug, Default)]
 pub struct ConsumerOffsets {
+    /// Grows with each reset and each removal of a group, which invalidate what was known of a group's progress.
+    pub epoch: u64,
     table: Table,
     /// Reverse index: the consumer groups that have offsets in each topic.
     groups_by_topic: OrdMap<String, OrdSet<String>>,
@@ -129,6 +131,7 @@ impl ConsumerOffsets {
     pub fn reset(&mut self, max: usize, group: &str, topic: &str, queue_id: u32, offset: i64) -> Result<(), Refusal> {
         let group_queue = (group.into(), topic.into(), queue_id);
         self.resets.remove(&group_queue);
+        self.epoch += 1;
         self.in_flight.clear_queue(&group_queue);
         self.changes.mark(|| group_queue.clone());
         self.try_commit(max, group, topic, queue_id, offset)?;
@@ -294,6 +297,7 @@ impl ConsumerOffsets {
 
     /// Removes all state of a consumer group.
     pub fn remove_group(&mut self, group: &str) {
+        self.epoch += 1;
         self.record_former_reader(group, None);
         if self.light.remove_group(group) {
             self.dirty = true;

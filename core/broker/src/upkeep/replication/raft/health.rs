@@ -55,6 +55,7 @@ impl<S: Store> Broker<S> {
                 ),
                 last_contact_ms: peer.map(|peer| self.now.mono.ms_since(peer.last_contact)),
                 lag_bytes,
+                is_learner: member.is_learner,
             }
         };
         let quorum = members.iter().filter(|member| !member.is_learner).count() / 2 + 1;

@@ -11,6 +11,7 @@
 //! - A node never changes its ID, and drops every frame that carries a different one.
 
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, MessageType};
+use skylark_core::catalog::HAS_CATALOG;
 use skylark_core::config::raft::member_name;
 use skylark_core::ids::ConnId;
 use skylark_core::output::Output;
@@ -43,6 +44,8 @@ impl RaftNode {
             let theirs = peer.group.escape_debug();
             let ours = own.group;
             Some(format!("{name} is in Raft group {theirs}, but this broker is in {ours}; check dLegerGroup"))
+        } else if HAS_CATALOG && peer.group_id != 0 && peer.group_id == self.identity.former_id {
+            Some(format!("{} still has the store from before a restore; repeat `skylark restore`", name()))
         } else if peer.group_id != own.group_id && peer.group_id != 0 && own.group_id != 0 {
             Some(format!(
                 "the store of {} belongs to another Raft group: its group ID is {:016x}, but this broker's is {:016x}; \

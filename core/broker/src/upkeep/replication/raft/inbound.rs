@@ -6,11 +6,16 @@ use super::bootstrap::CATCH_UP_RETRY_MS;
 use crate::Broker;
 use crate::state::raft_frame::{Origin, RaftEnvelope, RaftPayload};
 use crate::state::replication::raft::node::NodeState;
+use skylark_core::catalog::HAS_CATALOG;
 use skylark_core::ids::ConnId;
 use skylark_core::machine::Admission;
 use skylark_core::output::Output;
 use skylark_core::time::Now;
+use skylark_core::wire::body::RaftMeta;
 use skylark_store::Store;
+
+const RECOVERED_WITHOUT: &str = "`skylark peers recover` has continued the Raft group without this node; keep this store \
+                                 if it has messages that you need, and restart the node with an empty directory";
 
 impl<S: Store> Broker<S> {
     /// Handles a frame from a Raft peer.
@@ -26,6 +31,16 @@ impl<S: Store> Broker<S> {
             self.out.push_back(Output::Close { conn });
             return Admission::Accepted;
         };
+        if HAS_CATALOG && RaftMeta::is_successor(node.meta.group_id, origin.group_id, node.id) {
+            // Former members could elect a leader among themselves, and acknowledge messages that this group never gets.
+            let frame = node.encode_frame(RaftPayload::NotMember { as_of: (0, 0) });
+            self.out.push_back(Output::SendFrame { conn, frame });
+            return Admission::Accepted;
+        }
+        if HAS_CATALOG && RaftMeta::is_successor(origin.group_id, node.meta.group_id, origin.id) {
+            self.raft().into_iter().for_each(|mut raft| raft.halt(RECOVERED_WITHOUT));
+            return Admission::Accepted;
+        }
         if let Some(reason) = node.find_mismatch(&origin) {
             self.reject_peer(conn, origin.id, &reason);
             return Admission::Accepted;

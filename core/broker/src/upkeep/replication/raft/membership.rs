@@ -149,6 +149,28 @@ impl<S: Store> Broker<S> {
         members.map(|member| (member.id, member.address.clone())).collect()
     }
 
+    /// Returns the ID of this node's Raft group, or 0 if it has none.
+    #[must_use]
+    pub fn raft_group_id(&self) -> u64 {
+        self.replication.raft.as_ref().map_or(0, |node| node.meta.group_id)
+    }
+
+    /// Returns whether this Raft node is the leader, or follows one.
+    #[must_use]
+    pub fn has_raft_leader(&self) -> bool {
+        self.replication.raft.as_ref().is_some_and(|node| node.leader().is_some())
+    }
+
+    /// Returns this node's ID if it has the data to continue alone after the loss of its group's majority.
+    pub fn check_can_found_group(&self) -> Result<u64, &'static str> {
+        let node = self.replication.raft.as_ref().ok_or("this broker is not in a Raft group")?;
+        if self.awaits_users() || node.meta.members.iter().all(|member| member.id != node.id) {
+            Err("this node has never had all of the group's data; restore a backup with `skylark restore`")
+        } else {
+            Ok(node.id)
+        }
+    }
+
     /// Returns the replication progress of each peer. Empty unless this node is the leader.
     pub(crate) fn peer_status(&self) -> Vec<SlaveStatus> {
         let end = self.log.end();
