@@ -20,11 +20,10 @@ use twox_hash::XxHash64;
 use crate::ordered::{OrdMap, OrdSet};
 use crate::planted::{Bug, planted};
 use crate::prelude::*;
+pub use crate::wire::body::catalog::HAS_CATALOG;
 use crate::wire::body::catalog::{CatalogStatus, Head, Kind, RETIRED, Row, Stamp};
 pub use owner::Draft;
 
-/// Whether servers of this build can have a catalog. A JavaScript host's cluster cannot grow, so it omits the code.
-pub const HAS_CATALOG: bool = cfg!(not(target_family = "wasm"));
 /// Size at which a message takes no more rows, in bytes.
 pub const PAGE_BYTES: usize = 512 << 10;
 /// Maximum size of a row, in bytes (SEC-10).

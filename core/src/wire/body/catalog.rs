@@ -12,6 +12,9 @@ use crate::wire::WireError;
 use crate::wire::json::{self, Reader};
 use crate::wire::types::TopicConfig;
 
+/// Whether servers of this build can have a catalog. A JavaScript host's cluster cannot grow, so it omits the code.
+pub const HAS_CATALOG: bool = cfg!(not(target_family = "wasm"));
+
 /// Two values of a [`Kind::Broker`] row, which holds the name of a [`DrainState`](super::drain::DrainState).
 pub const ACTIVE: &str = "active";
 pub const RETIRED: &str = "retired";

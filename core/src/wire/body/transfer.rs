@@ -4,7 +4,6 @@
 use crate::ordered::OrdSet;
 use crate::prelude::*;
 use crate::time::Unix;
-use crate::topic_attributes::set_attribute;
 use crate::wire::types::TopicConfig;
 
 /// The time of the latest transfer, in Unix ms. No earlier message expires until the topic's limits have passed since then.
@@ -82,10 +81,11 @@ pub fn fences(attributes: &[(String, String)]) -> impl Iterator<Item = Unix> {
 }
 
 /// Adds times to [`FENCES`], and drops the oldest ones at the limit.
+#[cfg(feature = "server")]
 pub fn add_fences(attributes: &mut Vec<(String, String)>, added: impl IntoIterator<Item = Unix>) {
     let all: OrdSet<_> = fences(attributes).chain(added).collect();
     let kept: Vec<_> = all.iter().skip(all.len().saturating_sub(MAX_FENCES)).map(|at| at.0.to_string()).collect();
-    set_attribute(attributes, FENCES, &kept.join(";"));
+    crate::topic_attributes::set_attribute(attributes, FENCES, &kept.join(";"));
 }
 
 /// Returns whether an attribute is one of this module's, which only the broker itself sets.
