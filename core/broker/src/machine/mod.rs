@@ -53,6 +53,8 @@ use crate::state::deferred::transaction::Transactions;
 use crate::state::failure::ErrorSlots;
 use crate::state::history::History;
 use crate::state::log::Log;
+#[cfg(feature = "raft")]
+use crate::state::log::empty_queues::restore_empty_queues;
 use crate::state::namesrv_links::NamesrvLinks;
 use crate::state::observations::Observations;
 use crate::state::parked::ParkedRequests;
@@ -74,8 +76,6 @@ use crate::state::tables::request_modes::RequestModes;
 use crate::state::tables::subscription_groups::SubscriptionGroups;
 use crate::state::tables::topics::Topics;
 use crate::upkeep::edges::contacts::Contacts;
-#[cfg(feature = "raft")]
-use crate::upkeep::replication::raft::connections::restore_empty_queues;
 use crate::upkeep::retention::RetentionState;
 
 /// Interval between scans for expired clients, locks and quotas, in ms.

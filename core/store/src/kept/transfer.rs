@@ -23,6 +23,8 @@ pub enum Transfer<'a> {
     /// Reports that the receiver's copy of a part arrived corrupt. The response is a [`Self::Chunk`] at the part's end.
     /// Earlier releases ignore or refuse this message.
     Verify { part: PartId },
+    /// Asks a master for the next offsets of the queues that retention has emptied. Earlier releases refuse this message.
+    EmptyQueues,
 }
 
 impl<'a> Transfer<'a> {
@@ -45,6 +47,7 @@ impl<'a> Transfer<'a> {
                 put_all(&mut out, &part.numbers());
                 out.extend_from_slice(bytes);
             }
+            Self::EmptyQueues => put_all(&mut out, &[5, 0]),
             Self::Verify { part } => {
                 put_all(&mut out, &[4, 0]);
                 put_all(&mut out, &part.numbers());
@@ -70,6 +73,7 @@ impl<'a> Transfer<'a> {
             (2, offset) => Self::Read { offset: offset as usize, len: fields.number()? as usize, part: part(fields)? },
             (3, offset) => Self::Chunk { offset: offset as usize, part: part(fields)?, bytes: fields.0 },
             (4, _) => Self::Verify { part: part(fields)? },
+            (5, _) => Self::EmptyQueues,
             _ => return None,
         })
     }

@@ -5,9 +5,6 @@
 //! Invariant: the store has the light format before it receives a record that is in a light queue, so that an older
 //! release refuses the store instead of dropping its light queues (STO-7).
 
-#[cfg(feature = "raft")]
-use alloc::vec::Vec;
-
 use super::Log;
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::time::{Instant, earliest};
@@ -97,12 +94,6 @@ impl<S: Store, A> Log<S, A> {
     pub fn delete_lite_topics<'a>(&mut self, deleted: impl Iterator<Item = (&'a str, LogPos)>) {
         deleted.for_each(|(parent, at)| self.light.delete_parent(parent, at));
         self.light.sweep();
-    }
-
-    /// See [`LightQueues::ends`].
-    #[cfg(feature = "raft")]
-    pub fn light_ends(&self) -> Vec<(alloc::boxed::Box<str>, QueueOffset)> {
-        self.light.ends()
     }
 
     /// Caches entries that were loaded after a cache miss. If the index is corrupt, the next startup rebuilds it.

@@ -14,6 +14,8 @@
 
 mod cap;
 mod corrupt_parts;
+#[cfg(feature = "raft")]
+pub mod empty_queues;
 mod flush;
 mod headroom;
 mod indexing;

@@ -38,8 +38,8 @@ const IDLE_TIMEOUT_MS: u64 = 20_000;
 /// length.
 pub const EMPTY_LOG_REPORT: LogPos = LogPos(1);
 
-/// The tables that a slave copies from its master.
-pub const SYNCED_TABLES: [Table; 7] = [
+/// The tables that a slave copies from its master. The last one holds the offsets of the emptied queues.
+pub const SYNCED_TABLES: [Table; 8] = [
     Table::Topics,
     Table::SubscriptionGroups,
     Table::ConsumerOffsets,
@@ -47,6 +47,7 @@ pub const SYNCED_TABLES: [Table; 7] = [
     Table::RequestModes,
     Table::TimerCheck,
     Table::Edges,
+    Table::Replica,
 ];
 
 /// The purpose of a request to the master.
@@ -210,6 +211,8 @@ pub struct MasterLink {
     pub accepts_handshake: bool,
     /// Whether the slave resets its log once it has the master's kept records.
     pub awaits_parts: bool,
+    /// Whether the slave has applied the offsets of the master's emptied queues since it opened its log.
+    pub has_empty_queues: bool,
 }
 
 impl MasterLink {
@@ -240,6 +243,7 @@ impl MasterLink {
             serves_parts: None,
             accepts_handshake: false,
             awaits_parts: false,
+            has_empty_queues: false,
         }
     }
 

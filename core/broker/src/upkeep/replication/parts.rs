@@ -38,7 +38,9 @@ impl<S: Store> Broker<S> {
                 self.verify_part(part);
                 Ok(Transfer::Chunk { part, offset: part.len as usize, bytes: &[] }.encode())
             }
-            Transfer::Parts { .. } | Transfer::Chunk { .. } => return None,
+            #[cfg(feature = "raft")]
+            Transfer::EmptyQueues => Ok(self.log.encode_empty_queues()),
+            _ => return None,
         })
     }
 

@@ -148,8 +148,12 @@ impl<S: Store> Broker<S> {
             }
             FetchState::Up(_) if corrupt.is_some() => MasterQuery::Repair(corrupt.unwrap_or_default()),
             FetchState::Up(_) if master.next_sync_at <= now.mono && master.tables_valid_at.is_none() => {
+                let needs_empty_queues =
+                    cfg!(feature = "raft") && !master.has_empty_queues && master.serves_parts == Some(true);
                 match master.tables.len() {
-                    fetched if fetched < SYNCED_TABLES.len() => MasterQuery::Table(fetched),
+                    fetched if fetched < SYNCED_TABLES.len() - usize::from(!needs_empty_queues) => {
+                        MasterQuery::Table(fetched)
+                    }
                     _ => MasterQuery::LogEnd,
                 }
             }
@@ -179,6 +183,11 @@ impl<S: Store> Broker<S> {
                     known_version: Some(self.tables.edges.version),
                 }),
                 Table::TimerCheck => Request::Admin(Admin::TimerCheckPoint),
+                #[cfg(feature = "raft")]
+                Table::Replica => {
+                    body = skylark_store::kept::transfer::Transfer::EmptyQueues.encode();
+                    Request::Admin(Admin::KeptParts { request: skylark_core::wire::request::Body(&body) })
+                }
                 _ => Request::TopicConfigs,
             },
         };

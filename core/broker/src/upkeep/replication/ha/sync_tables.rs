@@ -12,7 +12,7 @@ use core::ops::Range;
 
 use crate::Broker;
 use crate::state::deferred::progress::DeliveryProgress;
-use crate::state::replication::master_link::SYNC_INTERVAL_MS;
+use crate::state::replication::master_link::{SYNC_INTERVAL_MS, SYNCED_TABLES};
 use crate::state::tables::edges::Edges;
 use crate::state::tables::request_modes::RequestModes;
 use crate::state::tables::subscription_groups::SubscriptionGroups;
@@ -52,6 +52,7 @@ impl<S: Store> Broker<S> {
         master.synced_pos = master.sync_start_pos;
         master.released_end = master.log_start;
         master.next_sync_at = now.mono.plus_ms(SYNC_INTERVAL_MS);
+        master.has_empty_queues |= master.tables.len() == SYNCED_TABLES.len();
         for (table, bytes) in core::mem::take(&mut master.tables) {
             // Keep the local table if the master's is missing or cannot be decoded.
             if !(bytes.is_empty() || table == Table::Topics && planted(Bug::LogWithoutTopics)) {
@@ -90,6 +91,8 @@ impl<S: Store> Broker<S> {
                 self.out
                     .push_back(Output::Store(StoreRequest::WriteTable { table, bytes: check.for_rebuild().encode() }));
             }
+            #[cfg(feature = "raft")]
+            Table::Replica => self.log.restore_empty_queues(&skylark_core::wire::body::RaftMeta::decode(bytes)?, now),
             _ => {}
         }
         Ok(())

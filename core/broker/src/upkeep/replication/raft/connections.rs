@@ -16,10 +16,7 @@ use skylark_core::planted::{Bug, planted};
 use skylark_core::prelude::*;
 use skylark_core::record::FILLER_MAGIC;
 use skylark_core::time::Now;
-use skylark_core::wire::body::{EmptyQueue, RaftMeta};
 use skylark_store::commit_log::FILLER_LEN;
-use skylark_store::consume_queue::ConsumeQueues;
-use skylark_store::light::LightQueues;
 use skylark_store::{CacheMiss, ReadResult, Store};
 
 /// Interval between the `Ping`s that test each connection, in ms.
@@ -231,7 +228,7 @@ impl<S: Store, A> DataSource<'_, S, A> {
     ) -> Result<Option<Vec<u8>>, LogPos> {
         let start = self.log.start();
         let Some(at) = peer.requested_from.filter(|at| *at < start.max(self.committed)) else { return Ok(None) };
-        let bytes = if at < start { encode_empty_queues(self.log) } else { read_chunk(self.log, at, self.committed)? };
+        let bytes = if at < start { self.log.encode_empty_queues() } else { read_chunk(self.log, at, self.committed)? };
         peer.requested_from = None;
         Ok(Some(encode(RaftPayload::LogData { at: at.max(start), log: &bytes })))
     }
@@ -268,29 +265,6 @@ fn read_unpadded<S: Store, A>(log: &Log<S, A>, mut at: LogPos, end: LogPos) -> R
     }
     let rest = read_range(log, at, end)?;
     Ok(if bytes.is_empty() { rest } else { [bytes, rest].concat() })
-}
-
-/// Encodes the next offsets of the queues that retention has emptied. A node that copies the log needs these offsets,
-/// because no record of those queues remains in the log.
-fn encode_empty_queues<S: Store, A>(log: &Log<S, A>) -> Vec<u8> {
-    let ordinary = log.queues().emptied().map(|(topic, queue, next)| EmptyQueue { topic: topic.into(), queue, next });
-    let light = log.light_ends().into_iter().map(|(name, end)| EmptyQueue::light(&name, end));
-    let empty_queues = ordinary.chain(light).collect();
-    RaftMeta { empty_queues, keeps_records: true, ..RaftMeta::default() }.to_file()
-}
-
-/// Restores the next offset of each queue that has no messages left in the local log. The log cannot supply these
-/// offsets, so they come from the saved Raft metadata.
-pub fn restore_empty_queues(queues: &mut ConsumeQueues, light: &mut LightQueues, saved: Option<&RaftMeta>, now: Now) {
-    let emptied = saved.iter().flat_map(|meta| &meta.empty_queues);
-    for empty in emptied.filter(|_| !planted(Bug::EmptiedQueuesAgain)) {
-        if let Some(name) = empty.light_name() {
-            light.restore_end(name, empty.next, now.wall);
-        } else {
-            let key = queues.intern(&empty.topic);
-            queues.advance_empty(key, empty.queue, empty.next);
-        }
-    }
 }
 
 /// Reads a chunk of the log that starts at `at`, ends at or before `end`, and contains at least one complete record.
