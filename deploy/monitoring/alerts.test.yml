@@ -60,6 +60,18 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'skylark_ready{cluster="c",node_id="a",instance="b0"}'
+        values: 0x20
+      - series: 'skylark_registered{cluster="c",node_id="a",instance="b0"}'
+        values: 0x20
+      - series: 'skylark_retired{cluster="c",node_id="a",instance="b0"}'
+        values: 1x20
+    alert_rule_test:
+      - {alertname: SkylarkBrokerNotReady, eval_time: 16m, exp_alerts: []}
+      - {alertname: SkylarkBrokerNotRegistered, eval_time: 16m, exp_alerts: []}
+
+  - interval: 1m
+    input_series:
       - series: 'skylark_registered{cluster="c",node_id="a",instance="b0"}'
         values: 1x9 0x50
     alert_rule_test:

@@ -34,14 +34,14 @@ groups:
           summary: "{{ $labels.node_id }} has no master and accepts no sends. Start the missing nodes, or promote a slave."
 
       - alert: SkylarkBrokerNotReady
-        expr: skylark_ready == 0
+        expr: skylark_ready == 0 unless skylark_retired
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is not ready. Its /readyz endpoint gives the reason."
 
       - alert: SkylarkBrokerNotRegistered
-        expr: skylark_registered == 0
+        expr: skylark_registered == 0 unless skylark_retired
         for: 2m
         labels: {severity: critical}
         annotations:

@@ -60,11 +60,14 @@ pub(super) fn check(survey: &Survey, problems: &mut Vec<Problem>) {
     let mut bridges = OrdSet::new();
     bridges.extend(bridges::collect(survey).into_iter().map(|bridge| bridge.name.clone()));
     bridges.extend(survey.edges().into_iter().map(|state| state.edge.report.name));
+    let mut masters = survey.sets.iter().filter_map(ReplicaSet::master);
+    let has_restarted = masters.any(|(_, details)| details.is_in_first_minute());
     for (name, group) in groups {
         if !name.strip_prefix(BRIDGE_GROUP_PREFIX).is_some_and(|bridge| bridges.contains(bridge)) {
             check_group(
                 name,
                 &GroupDiagnosis { is_partial: group.is_partial || lacks_broker, ..group.clone() },
+                has_restarted,
                 problems,
             );
         }
@@ -77,7 +80,7 @@ pub(super) fn check(survey: &Survey, problems: &mut Vec<Problem>) {
     }
 }
 
-fn check_group(name: &str, group: &GroupDiagnosis, problems: &mut Vec<Problem>) {
+fn check_group(name: &str, group: &GroupDiagnosis, has_restarted: bool, problems: &mut Vec<Problem>) {
     let problem = |kind, (fault, remedy): (String, String)| {
         Problem::degraded(kind, name, format!("group {name} {fault}"), remedy).with("group", name)
     };
@@ -85,6 +88,11 @@ fn check_group(name: &str, group: &GroupDiagnosis, problems: &mut Vec<Problem>) 
     let mention = format!(" in group {name}:");
     let unserved = problems.iter().find(|it| it.kind == "client-unserved" && it.message.contains(&mention));
     let client_remedy = unserved.map(|problem| problem.remedy.clone());
+    // Apache's consumers announce themselves every 30 s, so the usual remedy could delete a group that is in use.
+    let client_remedy = client_remedy.or_else(|| {
+        (has_restarted && group.cause() == Cause::NoConsumers)
+            .then(|| "start a consumer; one that is running reconnects within 30 s of a broker's start".into())
+    });
     let main = |kind| {
         let (fault, remedy) = group.explain();
         let problem = problem(kind, (fault, client_remedy.unwrap_or(remedy)));

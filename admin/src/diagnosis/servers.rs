@@ -204,6 +204,7 @@ pub(super) fn check_broker(set: &ReplicaSet, broker: &SurveyedBroker, problems: 
     }
     if broker.is_master() {
         problems.extend(backlog_problems(&server, address, details));
+        problems.extend(table_problems(&server, address, details));
         problems.extend(history_warnings(&server, address, details));
         problems.extend(super::undelivered::warnings(&server, address, details));
     }
@@ -216,6 +217,18 @@ pub(super) fn check_broker(set: &ReplicaSet, broker: &SurveyedBroker, problems: 
         problems.push(Problem::degraded("store-plugin", address, message, remedy).into_warning());
     }
     problems.extend(details.losses.iter().map(|loss| lost(&server, address, loss)));
+}
+
+/// Reports a table of topics or groups that is full, and warns from 90% of its limit.
+fn table_problems(server: &str, address: &str, details: &Details) -> impl Iterator<Item = Problem> {
+    [("topics", "maxTopics"), ("groups", "maxGroups")].into_iter().filter_map(move |(noun, key)| {
+        let count: u64 = details.statistic(noun)?;
+        let limit: u64 = details.setting(key)?;
+        let message = format!("{server} has {count} of at most {limit} {noun} ({key})");
+        let problem =
+            Problem::degraded("table-full", address, message, format!("delete unused {noun}, or raise {key}"));
+        (count * 10 >= limit * 9).then(|| if count < limit { problem.into_warning() } else { problem })
+    })
 }
 
 /// A backlog is only a warning until it is about to stop the sends to its topic.

@@ -289,6 +289,10 @@ impl SurveyedBroker {
 }
 
 impl Details {
+    pub(super) fn is_in_first_minute(&self) -> bool {
+        self.runtime.get("runtime").is_some_and(|uptime| uptime.starts_with("[ 0 days, 0 hours, 0 minutes"))
+    }
+
     pub fn setting<T: FromStr>(&self, key: &str) -> Option<T> {
         self.settings.get(key)?.trim().parse().ok()
     }

@@ -74,6 +74,18 @@ fn a_store_plugin_is_reported_only_where_it_is_not_loaded() {
 }
 
 #[test]
+fn a_full_table_of_topics_or_groups_is_reported() {
+    let check = |values| {
+        let diagnosis = diagnose(&survey(vec![broker(0, values, json!(null))]));
+        (diagnosis.health, diagnosis.notes.iter().any(|note| note.kind == "table-full"))
+    };
+    assert_eq!(check("topics=89 maxTopics=100"), (Health::Healthy, false));
+    assert_eq!(check("topics=90 maxTopics=100"), (Health::Healthy, true));
+    assert_eq!(check("topics=100 maxTopics=100"), (Health::Degraded, false));
+    assert_eq!(check("groups=5 maxGroups=5"), (Health::Degraded, false));
+}
+
+#[test]
 fn slave_that_does_not_replicate_is_reported() {
     let settings = "brokerRole=SYNC_MASTER inSyncReplicas=2 haMaxGapNotInSync=1024 commitLogMaxOffset=2000";
     let master = broker(0, settings, json!({ "haConnectionInfo": [] }));

@@ -183,7 +183,9 @@ fn is_literal<T: FileSchema>(Property { key, value, .. }: &Property) -> bool {
         // A user name has no spaces, but the server checks this one only after it has read all settings.
         false
     } else {
-        T::is_secret(key) == Some(true) || T::accepts(key, value)
+        // A URL counts as a secret, because it can have a password.
+        let is_url = value.contains("://") && T::accepts(key, bare_value(value));
+        T::is_secret(key) == Some(true) && !is_url || T::accepts(key, value)
     }
 }
 

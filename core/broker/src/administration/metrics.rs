@@ -10,11 +10,13 @@ use crate::state::clients::groups::Member;
 use crate::state::log::Watermark;
 use crate::state::statistics::{Buckets, CREATE_LATENCIES, Histogram, LATENCIES, MessageKind, SIZES, TopicEvent};
 use crate::state::tables::topics::{DLQ, RETRY};
+use skylark_core::catalog::HAS_CATALOG;
 use skylark_core::config::BrokerConfig;
 use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::prelude::*;
 use skylark_core::retention::DiskSpace;
 use skylark_core::time::Now;
+use skylark_core::wire::body::drain::DrainState;
 use skylark_core::wire::body::edge::EdgeId;
 use skylark_core::wire::body::losses::LossCause;
 use skylark_core::wire::codes::REQUESTS;
@@ -45,6 +47,7 @@ const LOG_SIZE: MetricDesc = gauge("rocketmq_storage_size_bytes", "Size of the c
 const TOPIC_SIZE: MetricDesc = gauge("skylark_topic_size_bytes", "Commit log bytes used by a topic");
 const IS_READY: MetricDesc = gauge("skylark_ready", "1 if the broker passes its readiness check, and 0 if not");
 const IS_MASTER: MetricDesc = gauge("skylark_master", "1 for a master or Raft leader, and 0 for a slave or follower");
+const IS_RETIRED: MetricDesc = gauge("skylark_retired", "1 if a drain has retired the broker");
 const IS_REGISTERED: MetricDesc =
     gauge("skylark_registered", "1 if a NameServer has accepted the broker's registration, and 0 if not");
 const DISK_USED: MetricDesc = gauge("skylark_disk_used_percent", "Usage of the fuller of the store's disks in percent");
@@ -313,6 +316,9 @@ impl<S: Store> Broker<S> {
         metrics.add(IS_READY, "", self.unhealthy_reason().is_none().into());
         metrics.add(IS_MASTER, "", (!self.is_slave()).into());
         metrics.add(IS_REGISTERED, "", self.is_registered().into());
+        if HAS_CATALOG && self.drain_state() == DrainState::Retired {
+            metrics.add(IS_RETIRED, "", 1);
+        }
         metrics.add(DISK_FULL, "", (self.log.disk_full_state() == Some(false)).into());
         if let Some(used) = self.log.disk_space().into_iter().flatten().map(DiskSpace::used_percent).max() {
             metrics.add(DISK_USED, "", used.into());

@@ -364,7 +364,7 @@ impl Connections {
     pub(super) fn on_closed(&mut self, now: Instant, conn: ConnId) -> Option<Arc<str>> {
         let Conn { address, progress, is_authenticating, .. } = self.conns.remove(&conn)?;
         let hint = if !progress.has_response() {
-            " (if the server requires TLS, enable TLS)"
+            " (if the server requires TLS, enable TLS; otherwise it may be at maxConnections)"
         } else if is_authenticating {
             "; the token may have expired while its refresh waited behind an upload; if so, issue longer-lived tokens"
         } else {

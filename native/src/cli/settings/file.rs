@@ -120,6 +120,7 @@ mod tests {
         }
         assert_eq!(parse_valid(b"storePathRootDir=\"/my data\" # SSD")[0].1, "/my data");
         assert_eq!(parse_valid(b"tokenRole=web # pages")[0].1, "web");
+        assert_eq!(parse_bytes::<UpSchema>(b"bridge.to=\"tcp://a:1\"").settings[0].value, "tcp://a:1");
         assert_eq!(parse_bytes::<BrokerSchema>(b"diskMaxUsedSpaceRatio=98 # high").settings[0].value, "95");
         assert!(parse_bytes::<BrokerSchema>(b"ACLENABLE=true # on").errors[0].contains("ACL 1.0"));
     }

@@ -49,6 +49,7 @@ impl<S: Store> Broker<S> {
             ("damagedRanges", self.log.corrupt_ranges().len().to_string()),
             ("dispatchBehindBytes", (end.0 - visible.0).to_string()),
             ("flushDiskType", flush.into()),
+            ("groups", self.tables.groups.len().to_string()),
             ("keepsRemovedQueues", "true".into()),
             ("producersConnected", producers.to_string()),
             ("pullsHeld", self.parked.pulls.len().to_string()),

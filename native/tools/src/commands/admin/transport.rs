@@ -94,7 +94,11 @@ impl Tcp {
     /// Pipelines `frames` on one connection, and returns their responses in the order of the request IDs.
     async fn send_all(&self, address: &str, frames: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, String> {
         let idle = self.take_idle(address);
-        let hint = if idle.is_none() { " (if it requires TLS, pass --tls)" } else { "" };
+        let hint = if idle.is_none() {
+            " (if it requires TLS, pass --tls; otherwise it may be at maxConnections)"
+        } else {
+            ""
+        };
         let describe = |error: io::Error| match error.kind() {
             io::ErrorKind::UnexpectedEof => format!("the server closed the connection{hint}"),
             _ => error.to_string(),
