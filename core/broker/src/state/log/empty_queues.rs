@@ -24,6 +24,7 @@ impl<S: Store, A> Log<S, A> {
     /// Applies the offsets that a slave has received from its master.
     pub fn restore_empty_queues(&mut self, received: &RaftMeta, now: Now) {
         restore_empty_queues(&mut self.queues, &mut self.light, Some(received), now);
+        self.request_checkpoint(now);
     }
 }
 
