@@ -143,8 +143,8 @@ impl Trial {
                 let has_value = !values.values().any(|value| value == "default");
                 for id in self.servers.select(|node| node.role == Role::Raft && has_value) {
                     let settings = self.query(&format!("admin getBrokerConfig -b {}", self.servers.nodes[id].address));
-                    let value = settings.stdout.lines().find_map(|line| line.strip_prefix(key)?.split_once('='));
-                    values.insert(format!("n{id}"), value.map_or(ABSENT, |(_, value)| value.trim()).into());
+                    let value = settings.stdout.lines().find_map(|line| line.strip_prefix(key)?.split(' ').next_back());
+                    values.insert(format!("n{id}"), value.unwrap_or(ABSENT).into());
                 }
                 values
             }

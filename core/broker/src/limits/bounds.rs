@@ -137,6 +137,14 @@ impl<S: Store> Broker<S> {
             && self.light_held_from(name).is_none_or(|held| held >= state.max)
     }
 
+    /// Returns whether a light queue without a parent topic has no message left, which ends it. A replica that has skipped
+    /// part of the log can have an outdated end for such a queue, and must continue from the floor instead (ORD-1).
+    pub(crate) fn is_light_emptied(&self, name: &str) -> bool {
+        skylark_core::wire::light::is_dispatch_name(name)
+            && self.log.last_light_entry(name).is_some_and(|(at, _)| at < self.log.start())
+            && self.log.kept_light_range(name).is_none()
+    }
+
     /// Returns the offset at which a new consumer group starts in a queue. This is the offset of the queue's first
     /// message since the topic was created or recreated.
     ///

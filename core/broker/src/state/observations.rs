@@ -24,6 +24,7 @@ pub struct Observations {
     /// The groups with HTTP workers, each with the time by which a live worker receives again.
     pub workers: OrdMap<String, Instant>,
     /// The time of the last request that drove a drain.
+    #[cfg(not(target_family = "wasm"))]
     pub drain_driven_at: Option<Instant>,
 }
 

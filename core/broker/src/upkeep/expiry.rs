@@ -4,7 +4,6 @@
 
 use skylark_core::prelude::*;
 use skylark_core::time::{Now, Unix};
-use skylark_core::wire::light;
 use skylark_store::Store;
 use skylark_store::consume_queue::TopicKey;
 
@@ -73,10 +72,7 @@ impl<S: Store> Broker<S> {
         let oldest = (self.log.start().0 > 0).then(|| self.oldest_store_time()).flatten().map_or(Unix(0), Unix);
         let mut expired: Vec<String> = Vec::new();
         let next = self.log.visit_light(cursor, LIGHT_QUEUES_PER_STEP, &mut |name, state| {
-            let is_emptied = state.last_stored < oldest
-                && light::is_dispatch_name(name)
-                && self.log.light_offset_at(name, Unix(0)) == Ok(state.max);
-            if is_emptied || self.is_light_expired(name, state, now) {
+            if state.last_stored < oldest && self.is_light_emptied(name) || self.is_light_expired(name, state, now) {
                 expired.push(name.into());
             }
         });

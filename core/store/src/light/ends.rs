@@ -52,8 +52,10 @@ impl LightQueues {
     pub fn restore_end(&mut self, name: &str, end: QueueOffset, now: Unix) {
         let exists = self.table.find(name).is_some_and(|key| self.table[key].head.max >= end);
         let floor = self.table.parent(parent_name(name)).map_or(0, |parent| parent.floor);
+        // The floor applies only to a new queue.
+        let is_covered = exists || end <= floor && self.find_live(name).is_none();
         // A log that starts at 0 has had no deletion, so `end` describes a log that this store has lost.
-        if self.log_start == LogPos(0) || exists || end <= floor || end > MAX_OFFSET || name.len() > MAX_NAME {
+        if self.log_start == LogPos(0) || is_covered || end > MAX_OFFSET || name.len() > MAX_NAME {
             return;
         }
         self.is_used = true;

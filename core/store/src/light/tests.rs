@@ -559,3 +559,12 @@ fn a_salvaged_queue_reports_no_gap_for_records_that_await_dispatch() {
     fixture.show();
     assert_eq!(fixture.read(&lite(0), 5, 2), (5, vec![entry(0), entry(RECORD)]));
 }
+
+#[test]
+fn an_outdated_queue_gets_its_end_although_the_floor_is_higher() {
+    let mut queues = LightQueues::new(SEGMENT, LogPos(SEGMENT), true);
+    queues.restore_end(&lite(0), 3, Unix(9));
+    queues.restore_end("%LMQ%$T$", 7, Unix(9));
+    queues.restore_end(&lite(0), 5, Unix(9));
+    assert_eq!([0, 1].map(|queue| queues.next_offset(&lite(queue))), [5, 7]);
+}

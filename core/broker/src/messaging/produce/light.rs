@@ -244,7 +244,10 @@ impl<S: Store> Broker<S> {
         let mut new = 0;
         for name in names {
             let is_new = match self.log.light_state(name) {
-                Some(state) => self.is_light_expired(name, state, self.now.wall) && self.remove_light_queue(name),
+                Some(state) => {
+                    let has_ended = self.is_light_expired(name, state, self.now.wall) || self.is_light_emptied(name);
+                    has_ended && self.remove_light_queue(name)
+                }
                 None => !self.log.has_invisible_light(name),
             };
             if is_new && let Some(lite) = LiteTopic::from_queue(name) {

@@ -23,8 +23,10 @@ pub(crate) const SEALED_AT: &str = "sealedAt";
 pub(crate) const RECALL_EPOCH: &str = "recallEpoch";
 pub(crate) const PAUSED: &str = "paused";
 /// The broker that has all messages of the paused lite topics, and must become their home.
+#[cfg(not(target_family = "wasm"))]
 pub(crate) const NEXT_HOME: &str = "nextHome";
 /// Set once the other brokers may serve the history, so that the drain cannot be undone.
+#[cfg(not(target_family = "wasm"))]
 pub(crate) const COMMITTED: &str = "committed";
 /// The brokers whose lite topics this broker has adopted, separated by semicolons.
 pub(crate) const FORMER_HOMES: &str = "formerHomes";

@@ -65,6 +65,10 @@ pub(super) async fn run(
         print_line("");
         let mut list = drill.command();
         list.args([noun, "list", "--namesrv", &namesrv]);
+        // The copy's catalog also names the brokers that `--name` has left out.
+        if noun == "group" {
+            list.args(brokers.iter().flat_map(|broker| ["--broker", &broker.name]));
+        }
         if !list.env("ROCKETMQ_ACCESS_KEY", USER).env("ROCKETMQ_SECRET_KEY", &drill.secret).status()?.success() {
             return Err(drill.failure(&format!("the copy cannot list its {noun}s")));
         }
