@@ -105,6 +105,35 @@ fn survivor_continues_after_the_loss_of_two_hosts() {
 }
 
 #[test]
+fn replaced_hosts_do_not_serve_as_a_second_group() {
+    let cluster = Secured::init(&binary());
+    let mut servers = cluster.start(&binary());
+    cluster.run("topic create orders --queues 1");
+    let path = cluster.dir.join("mq/server/broker.conf");
+    let old_settings = cluster.read("mq/server/broker.conf");
+    let survivor = servers.remove(1);
+    servers.into_iter().for_each(Server::kill);
+    wait_for("the recovery", TIMEOUT, || {
+        cluster.try_run("peers recover broker-a --yes").stdout.contains("Recovered").then_some(())
+    });
+    cluster.run(&format!("config init other --peers {}", [1, 2, 3].map(|host| cluster.namesrv(host)).join(",")));
+    assert_outcome(&cluster.try_run("peers replace other 127.0.0.1 127.0.0.4"), 1, "refuses the inner credentials");
+    cluster.run("peers replace mq 127.0.0.1 127.0.0.4");
+    cluster.run("peers replace mq 127.0.0.3 127.0.0.5");
+    assert!(survivor.stop().success());
+    let _survivor = Server::run(&cluster.dir, &mut cluster.up(&binary(), 2));
+    cluster.run("produce orders pear --timeout 30s");
+
+    fs::write(path, old_settings).expect("write the old hosts' settings");
+    let former = [1, 3].map(|host| Server::run(&cluster.dir, &mut cluster.up(&binary(), host)));
+    wait_for("the refusals", TIMEOUT, || {
+        former.iter().all(|server| server.stderr().contains("another Raft group")).then_some(())
+    });
+    let sent = cluster.try_run(&format!("produce orders lost --timeout 10s --namesrv {}", cluster.namesrv(1)));
+    assert_eq!(sent.code, 1, "{sent:?}");
+}
+
+#[test]
 fn added_group_needs_an_unused_name() {
     let cluster = Secured::init(&binary());
     let _servers = cluster.start(&binary());
@@ -184,4 +213,25 @@ fn inner_credentials_change_without_a_restart() {
     cluster.run("restore before.backup --config mq/inner-until-*.conf --yes");
     settle(&cluster);
     assert_eq!(bodies(&cluster, 1), ["apple"]);
+}
+
+#[test]
+fn restore_revives_no_inner_secret() {
+    let cluster = Secured::init(&binary());
+    let servers = cluster.start(&binary());
+    let rekey = |round: usize| {
+        cluster.run("peers rekey mq");
+        wait_for("the reloads", TIMEOUT, || {
+            servers.iter().all(|it| it.stderr().matches("reloaded the inner").count() >= 3 * round).then_some(())
+        });
+        cluster.run("user update inner --overlap 0s");
+    };
+    rekey(1);
+    let revoked = cluster.setting("secretKey");
+    fs::write(cluster.dir.join("old.conf"), cluster.read("mq/server/broker.conf")).expect("copy the settings");
+    cluster.run("backup monday.backup");
+    rekey(2);
+    cluster.run("restore monday.backup --config old.conf --yes");
+    settle(&cluster);
+    assert_eq!(cluster.try_run(&format!("user list --access-key inner --secret-key {revoked}")).code, 1);
 }

@@ -98,8 +98,10 @@ impl RaftGroup {
             }
         }
         for member in &mut members {
-            member.is_available =
-                member.is_voting() && member.lag_bytes < Some(max_lag(view)) && unready_reason(member).is_none();
+            member.is_available = member.is_voting()
+                && member.lag_bytes < Some(max_lag(view))
+                && unready_reason(member).is_none()
+                && !details_of(member).is_some_and(|it| set.is_locked_out(it));
         }
         let available = members.iter().filter(|member| member.is_available).count() as u64;
         let voters = || members.iter().zip(&may_vote).filter_map(|(member, may_vote)| may_vote.then_some(member));

@@ -208,6 +208,12 @@ pub(super) fn check_broker(set: &ReplicaSet, broker: &SurveyedBroker, problems: 
         problems.extend(history_warnings(&server, address, details));
         problems.extend(super::undelivered::warnings(&server, address, details));
     }
+    if details.has_outdated_secret() {
+        let message = format!("{server} has an inner secret that is no longer its user's password");
+        let remedy = "give it the current innerClientAuthenticationCredentials; after `skylark peers rekey`, copy the files to its host";
+        let problem = Problem::degraded("inner-secret-outdated", address, message, remedy);
+        problems.push(if set.is_locked_out(details) { problem } else { problem.into_warning() });
+    }
     certificates::check(&server, address, &details.runtime, problems);
     let (key, effect, remedy) = STORE_PLUGIN;
     if details.version().is_some_and(|version| version.starts_with("Skylark"))

@@ -256,6 +256,11 @@ impl Survey {
 }
 
 impl ReplicaSet {
+    /// Returns whether a broker's peers would refuse its next connection, because only they have the new inner secret.
+    pub(super) fn is_locked_out(&self, details: &Details) -> bool {
+        details.has_outdated_secret() && self.responding().any(|(_, other)| !other.has_outdated_secret())
+    }
+
     /// Returns the brokers that reported their details.
     pub fn responding(&self) -> impl Iterator<Item = (&SurveyedBroker, &Details)> {
         self.brokers.iter().filter_map(|broker| Some((broker, broker.details.as_ref().ok()?)))
@@ -289,6 +294,11 @@ impl SurveyedBroker {
 }
 
 impl Details {
+    /// Returns whether the inner secret in the broker's file is no longer a password of its user.
+    pub(super) fn has_outdated_secret(&self) -> bool {
+        self.runtime.get("outdatedInnerCredentials").is_some()
+    }
+
     pub(super) fn is_in_first_minute(&self) -> bool {
         self.runtime.get("runtime").is_some_and(|uptime| uptime.starts_with("[ 0 days, 0 hours, 0 minutes"))
     }

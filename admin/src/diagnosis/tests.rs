@@ -86,6 +86,16 @@ fn a_full_table_of_topics_or_groups_is_reported() {
 }
 
 #[test]
+fn an_outdated_inner_secret_is_a_problem_if_a_replica_has_the_new_one() {
+    let kinds = |slave| {
+        let master = broker(0, "outdatedInnerCredentials=true", json!(null));
+        problems(vec![master, broker(1, slave, json!(null))]).1
+    };
+    assert!(kinds("").contains(&"inner-secret-outdated"));
+    assert!(!kinds("outdatedInnerCredentials=true").contains(&"inner-secret-outdated"));
+}
+
+#[test]
 fn slave_that_does_not_replicate_is_reported() {
     let settings = "brokerRole=SYNC_MASTER inSyncReplicas=2 haMaxGapNotInSync=1024 commitLogMaxOffset=2000";
     let master = broker(0, settings, json!({ "haConnectionInfo": [] }));

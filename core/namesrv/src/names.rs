@@ -4,12 +4,14 @@
 //! from a second broker with the same name, the NameServer sends the current holder a request. A holder that does not
 //! respond in time loses the name.
 
+use skylark_core::catalog::HAS_CATALOG;
 use skylark_core::ids::{ConnId, RequestId};
 use skylark_core::output::Output;
 use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::encode;
+use skylark_core::wire::reason::Reason;
 use skylark_core::wire::reply::Refusal;
 use skylark_core::wire::request::Request;
 use skylark_core::wire::types::RegisterBroker;
@@ -60,10 +62,14 @@ impl NameServer {
                 new.name.escape_debug(),
                 address.escape_debug()
             );
+            let mut refusal = Refusal::new(Code::SYSTEM_ERROR, reason);
+            if HAS_CATALOG && self.routes.is_later(address, new) {
+                refusal = refusal.with_reason(Reason::Superseded);
+            }
             if self.pending_probe(live).is_none() {
                 self.probe(now, live.conn);
             }
-            return Err(Refusal::new(Code::SYSTEM_ERROR, reason));
+            return Err(refusal);
         }
         let id = new.id;
         let state_version = new.version.state_version;

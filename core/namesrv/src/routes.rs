@@ -217,6 +217,12 @@ impl Routes {
         replicas.filter(differs).map(|replica| &*replica.address)
     }
 
+    /// Returns whether the replica at `address` has a later term than `new`.
+    pub fn is_later(&self, address: &str, new: &RegisterBroker) -> bool {
+        let mut replicas = self.brokers.get(&new.name).into_iter().flat_map(|broker| broker.addresses.values());
+        replicas.any(|it| it.address == address && it.version.state_version > new.version.state_version)
+    }
+
     /// Rejects a registration if a broker at another address already holds the same broker name and ID.
     ///
     /// The first of these rules that applies picks the winner. They let a newly elected or promoted master replace the

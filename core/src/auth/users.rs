@@ -274,7 +274,7 @@ impl Users {
     }
 
     /// Replaces the user `name` with the one in `source`, or removes the user if `source` has none.
-    pub(super) fn copy_from(&mut self, name: &str, source: &Self) {
+    pub fn copy_from(&mut self, name: &str, source: &Self) {
         match source.get(name) {
             // A larger table could not be read back.
             Some(_) if self.check_capacity(name).is_err() => {}

@@ -70,6 +70,8 @@ crate::named_enum! {
         MustJoin = "must_join",
         /// Another running broker has the name and ID with which a broker registers.
         NameTaken = "name_taken",
+        /// A running Raft group has replaced the one of a registering broker.
+        Superseded = "superseded",
         /// A drain's target has no space for the transferred messages.
         TransferPaused = "transfer_paused",
         /// A front door or a relay knows no broker with the requested address.

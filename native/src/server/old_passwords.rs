@@ -10,6 +10,7 @@ use skylark_core::auth::{AccessControl, OLD_PASSWORD_USES, Principal};
 use skylark_core::time::Unix;
 use skylark_core::wire::frame::Frame;
 use skylark_core::wire::sign::{ACCESS_KEY, Secret};
+use tokio::sync::Notify;
 use tracing::warn;
 
 use super::FileBroker;
@@ -25,6 +26,9 @@ type Use = (Arc<str>, Unix, IpAddr);
 
 /// The last time of each use.
 static USES: Mutex<BTreeMap<Use, Unix>> = Mutex::new(BTreeMap::new());
+
+/// Signals a new entry of [`USES`].
+static NEW_USE: Notify = Notify::const_new();
 
 /// Authenticates a frame that the current password has not signed.
 pub(crate) fn identify(access: &AccessControl, frame: &Frame<'_>, client: IpAddr) -> Option<Principal> {
@@ -43,6 +47,7 @@ pub(crate) fn identify_by(
     let client = client.to_canonical();
     let mut uses = USES.lock().unwrap_or_else(PoisonError::into_inner);
     if uses.insert((Arc::clone(user), old.until, client), now).is_none() {
+        NEW_USE.notify_waiters();
         if uses.len() <= MAX_USES {
             warn!(%user, %client, "a client still uses the old password; see `skylark user describe`");
         } else if let Some(oldest) = uses.iter().min_by_key(|(_, at)| **at).map(|(key, _)| key.clone()) {
@@ -54,13 +59,19 @@ pub(crate) fn identify_by(
 
 /// Keeps the list of uses in a broker's runtime information current.
 pub(crate) async fn report(engine: Weak<Engine<FileBroker>>) -> Option<()> {
-    let mut reported = String::new();
+    let mut reported = Vec::new();
     loop {
+        let new_use = NEW_USE.notified();
         let engine = engine.upgrade()?;
         // A server accepts its own inner credentials in any case, so no request shows that they are outdated.
         let (access, inner, host) =
             engine.read(|it| (it.published_access(), it.config().auth.inner.clone(), it.config().host));
-        inner.and_then(|inner| identify_by(&access, &inner.access_key, &|old| *old == inner.secret, host.ip()));
+        let is_outdated = inner.is_some_and(|inner| {
+            let users = access.users();
+            identify_by(&access, &inner.access_key, &|old| *old == inner.secret, host.ip()).is_none()
+                && users.is_super(&inner.access_key)
+                && !users.accepts(&inner)
+        });
         let text = {
             let now = Clock::default().now().wall;
             let mut uses = USES.lock().unwrap_or_else(PoisonError::into_inner);
@@ -68,11 +79,13 @@ pub(crate) async fn report(engine: Weak<Engine<FileBroker>>) -> Option<()> {
             let rows = uses.iter().map(|((user, until, client), at)| json!([&**user, until.0, client, at.0]));
             rows.collect::<serde_json::Value>().to_string()
         };
-        if text != reported {
-            engine.set_driver_info(vec![(OLD_PASSWORD_USES.into(), text.clone())], "old passwords", String::new());
-            reported = text;
+        let mut entries = vec![(OLD_PASSWORD_USES.to_owned(), text)];
+        entries.extend(is_outdated.then(|| ("outdatedInnerCredentials".into(), "true".into())));
+        if entries != reported {
+            engine.set_driver_info(entries.clone(), "old passwords", String::new());
+            reported = entries;
         }
         drop(engine);
-        tokio::time::sleep(REPORT_INTERVAL).await;
+        _ = tokio::time::timeout(REPORT_INTERVAL, new_use).await;
     }
 }

@@ -94,6 +94,8 @@ impl<S: Store> Broker<S> {
         let is_excluded = self.exclusion().is_some() || self.is_out_of_service();
         for at in 0..self.links.namesrvs.len() {
             let namesrv = &mut self.links.namesrvs[at];
+            // The other group may be a copy that someone stops, so the broker keeps asking.
+            let is_excluded = is_excluded && !namesrv.is_superseded;
             if (is_excluded || namesrv.pending.is_some_and(|pending| pending.deadline <= now))
                 && let LinkState::Up(NamesrvConn { conn, .. }) = namesrv.state
             {

@@ -39,6 +39,7 @@ impl<S: Store> Broker<S> {
             namesrv.state = LinkState::Down(Instant(u64::MAX));
             return;
         }
+        namesrv.is_superseded = skylark_core::catalog::HAS_CATALOG && response.reason() == Some(Reason::Superseded);
         let event = if response.code == Code::SUCCESS {
             let first = namesrv.registered_version.is_none();
             namesrv.on_registered(version);

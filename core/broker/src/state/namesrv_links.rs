@@ -45,6 +45,8 @@ pub struct NamesrvLink {
     pub registered_version: Option<i64>,
     /// Whether a registration has succeeded on this or an earlier connection.
     pub has_registered: bool,
+    /// Whether the NameServer's last response was that a recovered or restored Raft group has replaced this broker's.
+    pub is_superseded: bool,
     /// Time at which the broker next sends its whole topic table to this NameServer.
     pub register_at: Instant,
 }
@@ -59,6 +61,7 @@ impl NamesrvLink {
             pending: None,
             registered_version: None,
             has_registered: false,
+            is_superseded: false,
             register_at: now.mono,
         }
     }

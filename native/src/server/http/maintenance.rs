@@ -19,6 +19,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::{Buf as _, Bytes, Incoming};
 use hyper::{Method, StatusCode};
 use serde_json::json;
+use skylark_core::auth::Users;
 use skylark_core::config::BrokerConfig;
 use skylark_core::record::DelayLevels;
 use skylark_file_store::archive::{Imported, TransferError};
@@ -164,9 +165,21 @@ impl Maintenance {
 
     fn stage(&self, input: &mut Upload) -> Result<Imported, TransferError> {
         let users = read_users(input).map_err(TransferError::File)?;
-        let users = Some(&users[..]).filter(|users| !users.is_empty());
+        let users = (!users.is_empty()).then(|| self.with_current_inner_user(users));
         let guard = DiskGuard::for_import(&self.dir);
-        replace::stage(&self.dir, input, users, self.delay_levels.clone(), guard, |_, _, _| ())
+        replace::stage(&self.dir, input, users.as_deref(), self.delay_levels.clone(), guard, |_, _, _| ())
+    }
+
+    /// Replaces the user of the inner credentials in a users file, so that a restore revives no former inner secret.
+    fn with_current_inner_user(&self, file: Vec<u8>) -> Vec<u8> {
+        let current =
+            self.engine.upgrade().map(|it| it.read(|it| (it.config().auth.inner.clone(), it.published_access())));
+        let (Some((Some(inner), access)), Ok(mut users)) = (current, Users::decode(&file)) else { return file };
+        // An application's or the administrator's user must survive a restore to empty hosts.
+        if access.users().only(&inner.access_key).is_some() {
+            users.copy_from(&inner.access_key, access.users());
+        }
+        users.to_file()
     }
 }
 

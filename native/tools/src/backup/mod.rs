@@ -138,7 +138,9 @@ impl<R: Read> BackupReader<R> {
             Some(_) => return Err(io::Error::other("has the format of a newer Skylark version; use that version")),
             None => {
                 return Err(match result {
-                    Err(error) if error.raw_os_error().is_some() => describe(error),
+                    Err(error) if error.raw_os_error().is_some() || error.kind() == io::ErrorKind::UnexpectedEof => {
+                        describe(error)
+                    }
                     _ => io::Error::other(
                         "is not a file of `skylark backup`, or its start is corrupt; for a file of `skylark store export`, \
                          use `skylark store import`",

@@ -80,7 +80,7 @@ impl Target {
         let Some((set, (recipient, details))) = set.and_then(|set| Some((set, set.master().or_else(any_node)?))) else {
             let cause = diagnose(survey).problems.first().map_or_default(|it| format!(" ({})", it.message));
             return Err(failed(&format!(
-                "no master or Raft node of {name} responds{cause}; start it, on an empty directory if its store is lost. To \
+                "no master or Raft node of {name} responds{cause}; start it, on an empty directory if its store is lost or retired. To \
                  restore only one broker, pass --name"
             )));
         };

@@ -54,7 +54,7 @@ impl Trial {
         self.recover();
         let owner = self.draw_broker();
         if self.servers.is_previous_release {
-            self.insist("catalog create");
+            self.insist(&format!("catalog create {owner}"));
         }
         self.insist(&format!("catalog move {owner}"));
         for topic in TOPICS {

@@ -33,7 +33,18 @@ impl<S: Store> Broker<S> {
     /// Returns why this broker must neither register with NameServers nor serve messages, or `None` if it may.
     pub(crate) fn exclusion(&self) -> Option<&'static str> {
         let refusal = "this broker's store must not serve under its name; see its log";
-        self.catalog.is_store_refused.then_some(refusal).or_else(|| self.raft_exclusion())
+        let replaced = "a recovered or restored Raft group has replaced this one; stop this node";
+        self.catalog
+            .is_store_refused
+            .then_some(refusal)
+            .or_else(|| self.raft_exclusion())
+            .or_else(|| self.is_superseded().then_some(replaced))
+    }
+
+    /// Returns whether a NameServer routes to the successor of this node's Raft group. The former members could otherwise
+    /// acknowledge messages through their own NameServers.
+    pub(crate) fn is_superseded(&self) -> bool {
+        skylark_core::catalog::HAS_CATALOG && self.links.namesrvs.iter().any(|link| link.is_superseded)
     }
 
     /// Returns the broker's current role and log positions.

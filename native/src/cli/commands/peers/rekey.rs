@@ -43,7 +43,7 @@ impl Rekey {
         if self.overlap < 60_000 {
             return Err(CommandError::Usage("--overlap must be at least 1m, so that you can copy the settings".into()));
         }
-        let (text, old) = self.read_settings()?;
+        let (text, old) = read_settings(&self.dir)?;
         let user = &old.access_key;
         let cluster = Cluster::discover(self.cluster.invocation(None)?, &[], None).await?;
         cluster.check_overlap_support().await?;
@@ -58,7 +58,7 @@ impl Rekey {
                 ));
                 return Ok(());
             }
-            self.check_in_use(&old).await?;
+            check_directory(&self.dir, &self.cluster).await?;
             self.write_private(&pending, &random_hex()?)?;
         }
         let secret = fs::read_to_string(&pending)?;
@@ -83,31 +83,6 @@ impl Rekey {
         Ok(())
     }
 
-    fn read_settings(&self) -> Result<(String, Credentials), CommandError> {
-        let path = self.dir.join(SETTINGS);
-        let invalid = |cause: String| {
-            let path = path.display();
-            CommandError::Usage(format!("cannot use {path}: {cause}; pass the directory of `skylark config init`"))
-        };
-        let text = fs::read_to_string(&path).map_err(|error| invalid(error.to_string()))?;
-        let value = properties(&text).into_iter().rfind(|it| it.key == KEY).map_or_default(|it| it.value);
-        let inner = credentials(&value).ok().flatten().ok_or_else(|| invalid(format!("it has no valid {KEY}")))?;
-        Ok((text, inner))
-    }
-
-    /// Fails if the directory belongs to another cluster, or is an outdated copy.
-    async fn check_in_use(&self, inner: &Credentials) -> Result<(), CommandError> {
-        let mut invocation = self.cluster.invocation(None)?;
-        invocation.credentials = Some(inner.clone());
-        Cluster::discover(invocation, &[], None).await.map(drop).map_err(|error| {
-            let dir = self.dir.display();
-            CommandError::Failed(format!(
-                "nothing was changed, because the cluster refuses the inner credentials in {dir} ({error}); pass the directory \
-                 from which its hosts got their files"
-            ))
-        })
-    }
-
     async fn change_password(&self, cluster: &Cluster, old: &Credentials, new: &str) -> Result<(), CommandError> {
         let user = &old.access_key;
         let exists = !cluster.users(Some(user)).await.is_empty();
@@ -127,6 +102,33 @@ impl Rekey {
 
     fn write_private(&self, path: &Path, text: &str) -> Result<(), CommandError> {
         replace_file(path, text, fs::metadata(self.dir.join(SETTINGS))?.permissions())
+    }
+}
+
+fn read_settings(dir: &Path) -> Result<(String, Credentials), CommandError> {
+    let path = dir.join(SETTINGS);
+    let invalid = |cause: String| {
+        let path = path.display();
+        CommandError::Usage(format!("cannot use {path}: {cause}; pass the directory of `skylark config init`"))
+    };
+    let text = fs::read_to_string(&path).map_err(|error| invalid(error.to_string()))?;
+    let value = properties(&text).into_iter().rfind(|it| it.key == KEY).map_or_default(|it| it.value);
+    let inner = credentials(&value).ok().flatten().ok_or_else(|| invalid(format!("it has no valid {KEY}")))?;
+    Ok((text, inner))
+}
+
+/// Fails if the directory belongs to another cluster, or is an outdated copy.
+pub(super) async fn check_directory(dir: &Path, cluster: &ClusterArgs) -> Result<(), CommandError> {
+    let mut invocation = cluster.invocation(None)?;
+    invocation.credentials = Some(read_settings(dir)?.1);
+    match Cluster::discover(invocation, &[], None).await {
+        Err(error) if error.is_denial() => Err(CommandError::Failed(format!(
+            "nothing was changed, because the cluster refuses the inner credentials in {} ({error}); pass the directory from \
+             which its hosts got their files",
+            dir.display()
+        ))),
+        // The caller's own requests report any other failure.
+        _ => Ok(()),
     }
 }
 
