@@ -10,6 +10,9 @@ use skylark_core::wire::request::Request;
 use crate::host::LogSlice;
 use crate::{ApiError, Host};
 
+/// The id of the request of [`Session::call`]. No submitted request has it.
+const CALL_ID: i32 = i32::MAX;
+
 pub struct Session<H: Host> {
     pub conn: H::Conn,
     /// The responses that have not been read, each with the id of its request.
@@ -26,13 +29,16 @@ impl<H: Host> Session<H> {
         Self { conn, replies, arrived: VecDeque::new() }
     }
 
-    /// Makes a request and waits for its response. No other request may be in flight.
+    /// Makes a request and waits for its response. The responses to submitted requests remain for [`Self::next_reply`].
     pub(crate) async fn call(&mut self, host: &H, request: Request<'_>) -> Result<Reply<LogSlice<H>>, ApiError> {
-        self.submit(host, 0, request).await?;
-        match self.next_reply().await {
-            Some((_, Reply::Refused(refusal))) => Err(refusal.into()),
-            Some((_, reply)) => Ok(reply),
-            None => Err(ApiError::revoked()),
+        self.submit(host, CALL_ID, request).await?;
+        loop {
+            self.collect();
+            match self.arrived.iter().position(|(id, _)| *id == CALL_ID).and_then(|at| self.arrived.remove(at)) {
+                Some((_, Reply::Refused(refusal))) => return Err(refusal.into()),
+                Some((_, reply)) => return Ok(reply),
+                None => self.arrived.push_back(self.replies.next().await.ok_or_else(ApiError::revoked)?),
+            }
         }
     }
 

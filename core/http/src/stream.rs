@@ -492,16 +492,17 @@ impl<H: Host> Stream<H> {
         }
         self.queues.grow_to(count)?;
         let known = self.position.offsets.len();
-        self.position.offsets.resize(count, 0);
         if known < count {
+            // An error ends the stream with its position, which must not have a queue whose start is still unknown.
+            let mut added = vec![0; count - known];
             for origin in self.history_origins().iter().filter(|it| (known..count).contains(&(it.id as usize))) {
                 // Only the event id of a stream that reads all brokers has the position on the drained one.
                 if self.remotes.is_none() {
-                    self.position.offsets.truncate(known);
                     return Err(ApiError::unavailable("the topic has a drained broker's history; resume the stream"));
                 }
-                self.position.offsets[origin.id as usize] = Box::pin(self.find_in_history(origin)).await?;
+                added[origin.id as usize - known] = Box::pin(self.find_in_history(origin)).await?;
             }
+            self.position.offsets.extend(added);
         }
         for queue in self.pulled_at.len()..count {
             self.pulled_at.push(self.host.now().mono);

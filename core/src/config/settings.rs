@@ -26,7 +26,7 @@ const HOURS: i64 = 3600 * SECONDS;
 crate::settings_with_tls! {
     /// All broker settings, in display order: identity, replication, network, storage, retention, limits and security.
     SETTINGS: BrokerConfig;
-    "brokerClusterName" "cluster" fixed cluster = name(), "Name of the cluster that the broker belongs to.";
+    "brokerClusterName" "cluster" fixed cluster = name(), "Name of the broker's cluster.";
     "brokerName" "name" fixed name = name(), "Broker name, shared by a master and its slaves.";
     "brokerId" "" fixed id = number(0..=1 << 30), "Broker ID: 0 for a master, or a unique positive number for a slave.";
     "brokerRole" "" fixed role = role() as format_role, "Replication role: SEMI_SYNC_MASTER (waits for a slave while one is in sync), SYNC_MASTER (always waits for slaves), ASYNC_MASTER (never waits), or SLAVE (replicates the master with the same brokerName).";
@@ -46,7 +46,7 @@ crate::settings_with_tls! {
     "dLegerSelfId" "" fixed raft.id = parse_member() as member_name, "This broker's ID in dLegerPeers, such as n0.";
     "raftElectionTimeoutMs" "" fixed raft.election_timeout_ms = number(500..=60 * SECONDS), "Time without contact with the Raft leader after which a follower may start an election, in ms. Each node waits a random time between this value and twice this value.";
     "peers" "peers" fixed peers = peer_list(), "All hosts of a cluster of `skylark up` processes, separated by `,`.";
-    "join" "join" fixed join = peer_list(), "All NameServers of a running cluster, to which the hosts in `peers` add a group. These hosts then run no NameServer.";
+    "join" "join" fixed join = peer_list(), "All NameServers of the cluster to which `peers` adds a group.";
     "namesrvAddr" "namesrv" fixed namesrvs = addresses() as format_addresses, "NameServer addresses to register with, separated by `;`. The NAMESRV_ADDR environment variable changes the default.";
     "bindAddress" "-" fixed listen_ip = ip(), "IP address to listen on.";
     "listenPort" "-" fixed listen_port = number(0..=65_535), "Port to listen on; 0 picks a free port.";

@@ -79,7 +79,8 @@ fn streams_get_only_the_moved_history_that_they_have_not_passed() {
     let cluster = Cluster::builder().masters(3).start();
     let cli = Cli { namesrv: &cluster.namesrv.namesrv, brokers: 3, user: None };
     wait_for_brokers(cli, "broker-0,broker-1,broker-2");
-    cli.create_topic("audit", 1);
+    // With two queues, a pull is in flight while a stream looks for its start in the history.
+    cli.create_topic("audit", 2);
     cli.text("topic update audit --retention forever");
     let send = |id: usize, body: &str| {
         cluster

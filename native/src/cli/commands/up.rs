@@ -53,7 +53,6 @@ use crate::tls::Connector;
 #[derive(Clone, Debug, Args)]
 #[command(
     after_help = "Examples:\n  skylark up --dir ./data\n  skylark up --peers 10.0.0.1,10.0.0.2,10.0.0.3 --insecure\n  \
-    skylark up --peers 10.0.0.4,10.0.0.5,10.0.0.6 --join 10.0.0.1,10.0.0.2,10.0.0.3 --name broker-b --insecure\n  \
     skylark up --namesrv 127.0.0.1:0 --broker 127.0.0.1:0 --json\n  \
     skylark up --bridge-name shop-17 --bridge-to tls://mq.example.org --bridge-out orders\n\n\
     Point any RocketMQ client at the NameServer address. The playground's access token is in\n\

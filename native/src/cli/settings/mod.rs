@@ -287,8 +287,11 @@ impl<T: Schema> SettingsArgs<T> {
                 warnings.push(format!("ignoring the environment variable {name}; {}", bridge::NOT_HERE));
             } else if !NON_SETTING_VARIABLES.contains(&name.as_str()) {
                 let names: Vec<String> = T::keys().map(|(key, _)| env_name(key)).collect();
-                if let Some(suggestion) = nearest(name, names.iter().map(String::as_str)) {
-                    warnings.push(format!("ignoring unknown environment variable {name}; did you mean {suggestion}?"));
+                // The common prefix would make all short names seem similar.
+                let suffixes = names.iter().map(|name| name.trim_start_matches("SKYLARK_"));
+                if let Some(suffix) = nearest(name.trim_start_matches("SKYLARK_"), suffixes) {
+                    warnings
+                        .push(format!("ignoring unknown environment variable {name}; did you mean SKYLARK_{suffix}?"));
                 }
             }
         }

@@ -189,7 +189,8 @@ impl Trial {
         if is_export {
             self.run(&format!("store import --dir n{id} backup-{start}"));
         } else {
-            self.run(&format!("restore backup-{start} --config n{id}.conf --dir n{id}"));
+            let name = &self.servers.nodes[id].broker;
+            self.run(&format!("restore backup-{start} --config n{id}.conf --name {name} --dir n{id}"));
         }
         if is_export && self.features.users {
             self.shell(&format!("install -m 600 replaced-{start}/config/users.json n{id}/config/users.json"));

@@ -108,8 +108,9 @@ impl Trial {
     }
 
     fn start_with_older_file(&mut self) -> Option<()> {
-        self.features.file_setting.then_some(())?;
         let ids = self.servers.select(|node| node.role != Role::Namesrv);
+        // The file of a cluster's only broker does decide the setting.
+        (self.features.file_setting && ids.len() > 1).then_some(())?;
         let id = self.random.pick(&ids);
         self.servers.stop(id);
         self.servers.nodes[id].has_older_file = true;
