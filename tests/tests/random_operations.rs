@@ -71,7 +71,9 @@ fn run_seed(seed: u64, previous_release: Option<PathBuf>) {
     trial.set_up();
     trial.load.start(&java, &trial.servers, &trial.features);
     trial.load.check_delivery();
-    trial.load.open_tail();
+    if trial.features.tail {
+        trial.load.open_tail();
+    }
     for number in 1..=STEPS_PER_SEED {
         // Each step has its own generator, so that a retry in one step does not change the later steps.
         trial.random = Random::new(seeds.bits());
@@ -104,6 +106,8 @@ struct Features {
     days: bool,
     /// Whether the brokers' files set `fileReservedTime`.
     file_setting: bool,
+    /// Whether a reader opens at the end of a topic before the first step.
+    tail: bool,
 }
 
 impl Features {
@@ -117,6 +121,7 @@ impl Features {
             mixed: seed.is_multiple_of(2),
             days: random.one_in(2),
             file_setting: random.one_in(2),
+            tail: seed % 4 >= 2,
         }
     }
 }

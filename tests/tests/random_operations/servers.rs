@@ -35,7 +35,7 @@ pub struct Node {
     peers: Option<String>,
     /// Whether the node is no part of the cluster, although it may run.
     pub is_removed: bool,
-    /// Whether the node was removed for good, so that no step brings it back.
+    /// Whether the node was removed permanently, so that no step brings it back.
     is_discarded: bool,
     pub has_older_file: bool,
 }

@@ -186,7 +186,7 @@ impl Maintenance {
 fn describe(error: &TransferError) -> String {
     match error {
         TransferError::DiskLimit(_) => {
-            "its disk has no room for the backup beside the current store; free space there, for example by deleting \
+            "its disk has no space for the backup beside the current store; free space there, for example by deleting \
              `replaced-N` in the data directory, or start the broker on an empty directory"
                 .into()
         }

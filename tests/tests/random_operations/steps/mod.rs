@@ -88,7 +88,8 @@ impl Trial {
             self.model.record(&[(Fact::Password("alice"), "first")], true);
             self.model.record(&settings::no_permissions("alice"), true);
         }
-        let hours = if self.features.file_setting { FILE_HOURS } else { "default" };
+        let default = if self.servers.is_previous_release { "72" } else { "default" };
+        let hours = if self.features.file_setting { FILE_HOURS } else { default };
         self.model.record(&[(Fact::Setting("fileReservedTime"), hours)], true);
         self.recover();
     }

@@ -67,7 +67,7 @@ impl Trial {
         self.run(&format!("user update {USER} --password next --overlap 1h"));
         self.load.check_delivery();
         let clients = self.query(&format!("user describe {USER} --json")).json()["oldPassword"]["clients"].take();
-        assert_eq!(clients[0]["address"], "127.0.0.1", "rule 2: nobody seems to use the old password");
+        assert_eq!(clients[0]["address"], "127.0.0.1", "rule 2: no client is listed with the old password");
         self.run(&format!("user update {USER} --password {SECRET}"));
         Some(())
     }
