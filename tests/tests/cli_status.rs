@@ -240,7 +240,10 @@ fn raft_group_loses_a_member_and_then_its_quorum() {
 
     group.kill(3 - killed - leader);
     let status = wait_for_status(namesrv, "", 4, &["no-writable-broker", "no-leader", "member-down", "member-down"]);
-    assert_eq!(status["problems"][1]["remedy"], "start a majority of its members");
+    assert_eq!(
+        status["problems"][1]["remedy"],
+        "start a majority of its members; if their stores are lost, see `skylark peers recover g --dry-run`"
+    );
 }
 
 #[test]
