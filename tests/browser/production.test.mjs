@@ -62,6 +62,8 @@ test("three hosts lose no message through the loss and the replacement of each",
 
     // Each acknowledged message is on both remaining hosts.
     await ssh(4, "kill");
-    await guide.follow(page["Recover from the loss of two hosts"], (command) => command.replace("10.0.0.2", "10.0.0.4"));
+    await guide.follow(page["Recover from the loss of two hosts"], (command) =>
+      command.replace("10.0.0.2", "10.0.0.4"),
+    );
     await clients.check();
   }));
