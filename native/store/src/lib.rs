@@ -57,6 +57,7 @@ mod page_cache;
 mod prefetch;
 mod queue_ends;
 mod queue_pages;
+#[cfg(unix)]
 pub mod replace;
 pub mod resync;
 mod retention;
