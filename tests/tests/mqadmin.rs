@@ -135,7 +135,7 @@ const DIFFERENCES: &[(&str, &str, &str)] = &[
     ),
     (
         "brokerStatus",
-        "brokerRole|commitLogFlushedOffset|Connected|damagedRanges|flushDiskType|keepsRemovedQueues|pullsHeld|topics|trimmed",
+        "brokerRole|commitLogFlushedOffset|Connected|damagedRanges|flushDiskType|groups|keepsRemovedQueues|pullsHeld|topics|trimmed",
         "Skylark adds its own statistics",
     ),
     ("topicList", SYSTEM_TOPICS, "Skylark has fewer system topics"),
