@@ -350,7 +350,7 @@ fn status_names_a_node_that_returns_after_its_removal() {
     group.start(removed);
     wait_for("the report", TIMEOUT, || run(&namesrv, "status --json").stdout.contains("not-a-member").then_some(()));
     group.stop(removed);
-    wait_for_status(&namesrv, "", 0, &[]);
+    wait_for_status(&namesrv, "", 3, &["too-few-members"]);
 }
 
 #[test]

@@ -49,7 +49,7 @@ fn restore_returns_running_hosts_to_a_backup_and_fills_new_ones() {
     assert_outcome(&stolen, 1, "requires a super user");
     let whole = fs::read(cluster.dir.join("monday.backup")).expect("read the backup");
     fs::write(cluster.dir.join("cut.backup"), &whole[..whole.len() - 40]).expect("write a part");
-    assert_outcome(&cluster.try_run(&format!("restore cut.backup {CONFIG} --yes")), 1, "is corrupt");
+    assert_outcome(&cluster.try_run(&format!("restore cut.backup {CONFIG} --yes")), 1, "is incomplete");
     assert_eq!(bodies(&cluster, 2), ["apple", "mistake"]);
 
     let restored = cluster.run(&format!("{restore} --yes"));

@@ -2,9 +2,9 @@
 //!
 //! The new store is built in a subdirectory, whose name records the progress:
 //!
-//! 1. [`STAGED`]: it is being built, or waits for [`commit`]. A start of the server deletes it.
-//! 2. [`COMMITTED`]: the old store moves into it.
-//! 3. [`EMPTIED`]: the new store moves out of it, and the old one becomes `replaced-N`.
+//! 1. `STAGED`: it is being built, or waits for [`commit`]. A start of the server deletes it.
+//! 2. `COMMITTED`: the old store moves into it.
+//! 3. `EMPTIED`: the new store moves out of it, and the old one becomes `replaced-N`.
 //!
 //! Invariant: [`finish`] runs before a server reads its store, and completes a committed replacement after any crash.
 

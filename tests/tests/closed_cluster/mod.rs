@@ -46,6 +46,10 @@ fn http_requests() -> Vec<String> {
         include_str!("../../../native/src/server/http/mod.rs").lines().filter_map(|line| line.split_once(" => "));
     let patterns = arms.flat_map(|(patterns, _)| patterns.trim().split(" | ")).filter(|it| it.starts_with("\"/"));
     requests.extend(patterns.map(|path| format!("GET:{}", path.trim_matches('"'))));
+    // The table in this module's comment has each request in backticks.
+    let quoted = include_str!("../../../native/src/server/http/maintenance.rs").split('`');
+    let is_request = |text: &&str| ["GET /", "POST /", "PUT /"].iter().any(|start| text.starts_with(start));
+    requests.extend(quoted.filter(is_request).map(|request| request.replace(' ', ":")));
     requests
 }
 

@@ -80,9 +80,11 @@ impl Prometheus {
         for (name, expression) in alerts() {
             let selectors = selectors(&expression);
             assert!(!selectors.is_empty(), "{name} selects no series");
-            // The deployment has no bridge and no old backlog.
+            // The deployment has no bridge, no old backlog and no retired broker.
             let is_absent = |name: &str| {
-                ["skylark_bridge_", "skylark_edge_", "skylark_backlog_"].iter().any(|it| name.starts_with(it))
+                ["skylark_bridge_", "skylark_edge_", "skylark_backlog_", "skylark_retired"]
+                    .iter()
+                    .any(|it| name.starts_with(it))
             };
             queries.extend(selectors.into_iter().filter(|selector| !is_absent(selector)));
         }

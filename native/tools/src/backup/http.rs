@@ -35,7 +35,7 @@ pub struct Client {
 /// The store on which a broker restarts.
 #[derive(Clone, Copy)]
 pub enum Restart {
-    /// The one that [`Client::upload`] has staged.
+    /// The one that `Client::upload` has staged.
     Switch,
     /// An empty one, with which a Raft node leaves its group.
     Reset,

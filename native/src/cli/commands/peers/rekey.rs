@@ -12,6 +12,7 @@ use clap::Args;
 use skylark_admin::operator::{Cluster, UserChange, UserSettings};
 use skylark_core::auth::credentials;
 use skylark_core::settings::properties;
+use skylark_core::wire::request::Request;
 use skylark_core::wire::sign::Credentials;
 use skylark_tools::args::cluster::ClusterArgs;
 use skylark_tools::args::paths;
@@ -58,7 +59,9 @@ impl Rekey {
                 ));
                 return Ok(());
             }
-            check_directory(&self.dir, &self.cluster).await?;
+            for broker in cluster.brokers().iter().take(1) {
+                check_directory(&self.dir, &self.cluster, &broker.address).await?;
+            }
             self.write_private(&pending, &random_hex()?)?;
         }
         let secret = fs::read_to_string(&pending)?;
@@ -117,18 +120,17 @@ fn read_settings(dir: &Path) -> Result<(String, Credentials), CommandError> {
     Ok((text, inner))
 }
 
-/// Fails if the directory belongs to another cluster, or is an outdated copy.
-pub(super) async fn check_directory(dir: &Path, cluster: &ClusterArgs) -> Result<(), CommandError> {
+/// Fails if the directory belongs to another cluster than the broker at this address, or is an outdated copy.
+pub(super) async fn check_directory(dir: &Path, cluster: &ClusterArgs, broker: &str) -> Result<(), CommandError> {
     let mut invocation = cluster.invocation(None)?;
     invocation.credentials = Some(read_settings(dir)?.1);
-    match Cluster::discover(invocation, &[], None).await {
+    match invocation.request(broker, &Request::BrokerInfo).await {
         Err(error) if error.is_denial() => Err(CommandError::Failed(format!(
             "nothing was changed, because the cluster refuses the inner credentials in {} ({error}); pass the directory from \
              which its hosts got their files",
             dir.display()
         ))),
-        // The caller's own requests report any other failure.
-        _ => Ok(()),
+        result => Ok(result.map(drop)?),
     }
 }
 

@@ -74,7 +74,7 @@ impl Replace {
             ));
             return Ok(());
         }
-        super::rekey::check_directory(&self.dir, &self.cluster).await?;
+        super::rekey::check_directory(&self.dir, &self.cluster, &plan.leader).await?;
         self.confirm(&plan, is_added_group)?;
         if self.confirmation.dry_run {
             print_line("Dry run: nothing was changed.");
