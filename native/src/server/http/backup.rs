@@ -19,6 +19,7 @@ use skylark_tools::backup::{Kind, MAX_PART, seal_users};
 use tokio::sync::{Semaphore, mpsc};
 use tracing::info;
 
+use super::pacer::Pacer;
 use super::response::{Body, Response, empty};
 use crate::clock::Clock;
 use crate::server::forward::directory::Directory;
@@ -58,7 +59,7 @@ impl Backups {
     }
 
     /// Starts an export, which ends when its client leaves.
-    pub(super) async fn export(self: Arc<Self>) -> Result<Response, ApiError> {
+    pub(super) async fn export(self: Arc<Self>, pacer: Pacer) -> Result<Response, ApiError> {
         let Ok(Ok(turn)) = tokio::time::timeout(TURN_TIMEOUT, Arc::clone(&self.turn).acquire_owned()).await else {
             return Err(ApiError::conflict("another backup of this broker is running; wait until it ends"));
         };
@@ -66,7 +67,7 @@ impl Backups {
         // A runtime waits for its blocking tasks when it shuts down, and an export can take hours.
         let thread = std::thread::Builder::new().name("backup".into()).spawn(move || {
             let mut out = Entries(sender);
-            let (kind, text) = match self.write_entries(&mut out) {
+            let (kind, text) = match self.write_entries(&mut out, pacer) {
                 Ok(warnings) => (Kind::End, warnings.join("\n")),
                 Err(error) => (Kind::Failure, error.to_string()),
             };
@@ -78,7 +79,7 @@ impl Backups {
     }
 
     /// Returns a warning for each corrupt item that the export has skipped.
-    fn write_entries(&self, out: &mut Entries) -> Result<Vec<String>, Box<dyn std::error::Error>> {
+    fn write_entries(&self, out: &mut Entries, mut pacer: Pacer) -> Result<Vec<String>, Box<dyn std::error::Error>> {
         let started_at = Clock::default().now().wall.0;
         info!("exporting the store for a backup");
         let sealed = match (read_users(&self.dir)?, self.directory.as_ref().and_then(|it| it.credentials())) {
@@ -93,7 +94,7 @@ impl Backups {
         out.send(Kind::Users, &sealed)?;
         // An archive has a small section for each queue.
         let mut out = BufWriter::with_capacity(MAX_PART / 4, out);
-        let exported = export_online(&self.dir, &mut out, DiskGuard::default(), |_, _| ())?;
+        let exported = export_online(&self.dir, &mut out, DiskGuard::default(), |_, _| pacer.step())?;
         out.flush().map_err(TransferError::File)?;
         self.exported_at.store(started_at, Ordering::Relaxed);
         Ok(exported.warnings)

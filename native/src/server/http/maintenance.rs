@@ -31,6 +31,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tracing::{info, warn};
 
 use super::backup::Backups;
+use super::pacer::Pacer;
 use super::response::{Body, Response, empty};
 use crate::server::FileBroker;
 use crate::server::engine::Engine;
@@ -98,7 +99,11 @@ impl Maintenance {
     ) -> Result<Response, ApiError> {
         if path == "/backup" {
             let backups = Arc::clone(&self.backups);
-            return if method == Method::POST { backups.confirm().await } else { backups.export().await };
+            return if method == Method::POST {
+                backups.confirm().await
+            } else {
+                backups.export(Pacer::new(&self.engine)).await
+            };
         }
         let Ok(Ok(turn)) = tokio::time::timeout(TURN_TIMEOUT, Arc::clone(&self.turn).acquire_owned()).await else {
             return Err(ApiError::conflict("another restore of this broker is running; wait until it ends"));
@@ -167,7 +172,10 @@ impl Maintenance {
         let users = read_users(input).map_err(TransferError::File)?;
         let users = (!users.is_empty()).then(|| self.with_current_inner_user(users));
         let guard = DiskGuard::for_import(&self.dir);
-        replace::stage(&self.dir, input, users.as_deref(), self.delay_levels.clone(), guard, |_, _, _| ())
+        let mut pacer = Pacer::new(&self.engine);
+        // The check that follows the writes reads from the page cache.
+        let pace = |phase: &str, _, _| _ = (phase == "importing").then(|| pacer.step());
+        replace::stage(&self.dir, input, users.as_deref(), self.delay_levels.clone(), guard, pace)
     }
 
     /// Replaces the user of the inner credentials in a users file, so that a restore revives no former inner secret.

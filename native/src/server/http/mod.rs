@@ -13,6 +13,7 @@ pub(crate) mod backup;
 pub(crate) mod connection;
 pub(crate) mod maintenance;
 pub(super) mod mime;
+mod pacer;
 mod peer;
 mod request;
 mod response;

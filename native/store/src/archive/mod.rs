@@ -49,6 +49,8 @@ use super::{
 
 /// Number of bytes to skip after a read error.
 const SECTOR: usize = 4096;
+/// Number of bytes after which a large file is flushed. The kernel's own writeback would delay a broker's flushes for seconds.
+pub const FLUSH_BYTES: u64 = 64 << 20;
 
 /// An error from [`export`] or [`import`].
 #[derive(Debug)]
@@ -666,7 +668,8 @@ impl Importer {
                     }
                 }
                 self.log.preallocate(self.written_end, 0)?;
-                self.log.write(at, &mut bytes, LogPos(0))
+                self.log.write(at, &mut bytes, LogPos(0))?;
+                if at.0 / FLUSH_BYTES == self.written_end.0 / FLUSH_BYTES { Ok(()) } else { self.log.flush().map(drop) }
             }
             Section::Units(run) => {
                 let end = run.from + (run.bytes.len() / UNIT) as u64;

@@ -13,7 +13,7 @@ use skylark_admin::diagnosis::replication::RaftGroup;
 use skylark_admin::diagnosis::survey::{self, ReplicaSet};
 use skylark_admin::{CommandError as AdminError, Invocation};
 use skylark_core::settings::format_size;
-use skylark_file_store::archive::sync_parent_dir;
+use skylark_file_store::archive::{FLUSH_BYTES, sync_parent_dir};
 use skylark_file_store::disk_limit::DiskGuard;
 
 use super::http::Client;
@@ -216,6 +216,9 @@ struct GuardedFile {
 impl Write for GuardedFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.guard.check_growth(self.len, bytes.len() as u64).map_err(io::Error::other)?;
+        if self.len / FLUSH_BYTES != (self.len + bytes.len() as u64) / FLUSH_BYTES {
+            self.file.sync_data()?;
+        }
         self.file.write(bytes).inspect(|written| self.len += *written as u64)
     }
 
