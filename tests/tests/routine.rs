@@ -116,6 +116,12 @@ fn replaced_hosts_do_not_serve_as_a_second_group() {
     wait_for("the recovery", TIMEOUT, || {
         cluster.try_run("peers recover broker-a --yes").stdout.contains("Recovered").then_some(())
     });
+    cluster.run("backup monday.backup");
+    assert_outcome(
+        &cluster.try_run(&format!("restore monday.backup {CONFIG} --yes")),
+        1,
+        "list the current members in peers",
+    );
     cluster.run(&format!("config init other --peers {}", [1, 2, 3].map(|host| cluster.namesrv(host)).join(",")));
     assert_outcome(&cluster.try_run("peers replace other 127.0.0.1 127.0.0.4"), 1, "refuses the inner credentials");
     cluster.run("peers replace mq 127.0.0.1 127.0.0.4");

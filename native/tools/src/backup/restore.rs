@@ -7,13 +7,14 @@
 //! - No broker changes before every store is staged.
 //! - A restarted node ignores the peers that still have their former stores, so an interrupted command can be repeated.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
 use skylark_admin::Invocation;
 use skylark_admin::diagnosis::diagnose;
 use skylark_admin::diagnosis::replication::RaftGroup;
-use skylark_admin::diagnosis::survey::{self, Details, Survey};
+use skylark_admin::diagnosis::survey::{self, Details, ReplicaSet, Survey};
 use skylark_core::settings::format_size;
 use tokio::sync::mpsc;
 
@@ -107,6 +108,7 @@ impl Target {
                     group.members.len()
                 )));
             }
+            check_member_lists(set, peers.len())?;
             peers.retain(|address| *address != recipient.address);
         }
         let [start, end] =
@@ -152,6 +154,27 @@ impl Target {
         recipient.is_some_and(|(_, details)| booted_at(details) != self.booted_at)
             && set.is_some_and(|it| it.master().is_some())
     }
+}
+
+/// Fails unless the settings of a group's `count` nodes list exactly these. The restored group forms from the settings, and
+/// would wait forever for a former member.
+fn check_member_lists(set: &ReplicaSet, count: usize) -> Result<(), CommandError> {
+    let list_of = |details: &Details| {
+        let mut lists = ["peers", "dLegerPeers"].into_iter().filter_map(|key| Some((key, details.settings.get(key)?)));
+        let (key, list) = lists.find(|(_, list)| !list.is_empty())?;
+        Some((key, list.split([',', ';']).map(|entry| entry.trim().to_owned()).collect::<BTreeSet<_>>()))
+    };
+    let lists: Vec<_> = set.responding().filter_map(|(_, details)| list_of(details)).collect();
+    let is_outdated = |(key, list): &&(&str, BTreeSet<String>)| {
+        list.len() != count || lists.iter().any(|(other_key, other)| other_key == key && other != list)
+    };
+    lists.iter().find(is_outdated).map_or(Ok(()), |(key, _)| {
+        Err(failed(&format!(
+            "the members of {} have changed since a node's start, so nothing was restored; list the current members in {key} on \
+             each node, restart one node at a time, and repeat the command",
+            set.name
+        )))
+    })
 }
 
 async fn wait_for_masters(prober: &Invocation, targets: &[Target]) -> Result<(), CommandError> {

@@ -12,6 +12,14 @@ impl Trial {
     pub(super) fn restore_broker(&mut self) -> Option<()> {
         (!self.servers.is_previous_release).then_some(())?;
         let broker = self.draw_broker();
+        // A restored group forms from the members that its nodes' settings list.
+        if self.servers.nodes.iter().any(|node| node.broker == broker && node.is_removed) {
+            for id in self.servers.replicas(&broker) {
+                self.servers.stop(id);
+                self.servers.start(id);
+                self.recover();
+            }
+        }
         let start = self.load.ledger().sent_count();
         self.insist(&format!("backup backup-{start}"));
         self.check_messages();
