@@ -322,7 +322,9 @@ pub const FOREVER: &str = "2147483647";
 
 /// Returns the saved retention of each topic.
 pub fn retentions(disk: &SimFs) -> BTreeMap<String, Retention> {
-    let table = disk.content(&format!("{STORE}/{}", Table::Topics.name())).unwrap_or_default();
+    // A kill between the two renames of a save leaves only the previous version, which the broker then reads.
+    let read = |suffix| disk.content(&format!("{STORE}/{}{suffix}", Table::Topics.name()));
+    let table = read("").or_else(|| read(".bak")).unwrap_or_default();
     let topics = TopicConfigTable::decode(&table).unwrap_or_default().topics.into_iter();
     topics.map(|topic| (topic.name, TopicPolicy::of(&topic.attributes).retention())).collect()
 }
