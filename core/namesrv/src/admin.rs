@@ -9,7 +9,6 @@ use skylark_core::output::{Output, ServerEvent};
 use skylark_core::prelude::*;
 use skylark_core::settings;
 use skylark_core::time::Now;
-use skylark_core::wire::body::placement::WRITE;
 use skylark_core::wire::body::{KeyValues, TopicList, TopicRoute, encode_topics};
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reason::Reason;
@@ -24,8 +23,6 @@ use super::{HandlerResult, NameServer};
 /// The bits of `topicSysFlag` for Apache RocketMQ's unit mode: `FLAG_UNIT` and `FLAG_UNIT_SUB`.
 const UNIT: i32 = 1;
 const UNIT_SUB: i32 = 2;
-/// The `perm` bits for read and write access.
-const READ_WRITE: i32 = 6;
 
 /// Returns the refusal for a topic list request while the setting `key` is `false`.
 pub(super) fn disabled(key: &str) -> Refusal {
@@ -78,11 +75,11 @@ impl NameServer {
                 Ok(Some(Reply::Body(text)))
             }
             Namesrv::WipeWrite { broker } => {
-                let count = self.routes.set_perm(broker, |perm| perm & !WRITE);
+                let count = self.routes.set_writable(broker, false);
                 fields(vec![("wipeTopicCount", count.to_string())], Vec::new())
             }
             Namesrv::AddWrite { broker } => {
-                let count = self.routes.set_perm(broker, |_| READ_WRITE);
+                let count = self.routes.set_writable(broker, true);
                 fields(vec![("addTopicCount", count.to_string())], Vec::new())
             }
             Namesrv::DeleteTopic { topic, cluster } => {

@@ -17,6 +17,8 @@ use skylark_core::wire::types::{DataVersion, RegisterBroker, TopicConfig};
 
 use super::departed::Departed;
 
+const READ_WRITE: i32 = 6;
+
 #[derive(Debug)]
 struct Broker {
     cluster: String,
@@ -25,6 +27,10 @@ struct Broker {
     /// 5.x.
     acting_master: Option<bool>,
     zone: String,
+    /// Whether a master has registered. Until then, the topics are those of a replica, which may have missed a deletion.
+    has_had_master: bool,
+    /// The registered permissions of the topics that the broker does not let clients both read and write.
+    restricted: OrdMap<String, i32>,
 }
 
 #[derive(Clone, Debug)]
@@ -122,15 +128,31 @@ impl Routes {
                 && old.version.state_version == new.version.state_version
                 && old.version.counter < new.version.counter
         };
-        let delete_missing =
-            delete_missing || new.id == 0 && new.is_full == Some(true) && existing.is_some_and(continues);
+        let has_only_replicas = self.brokers.get(&new.name).is_some_and(|broker| !broker.has_had_master);
+        let delete_missing = delete_missing
+            || new.id == 0 && new.is_full == Some(true) && (has_only_replicas || existing.is_some_and(continues));
 
         let broker = self.brokers.entry(new.name.clone()).or_insert_with(|| Broker {
             cluster: new.cluster.clone(),
             addresses: OrdMap::new(),
             acting_master: None,
             zone: String::new(),
+            has_had_master: false,
+            restricted: OrdMap::new(),
         });
+        broker.has_had_master |= new.id == 0;
+        if new.id == 0 {
+            if new.is_full == Some(true) {
+                broker.restricted.clear();
+            }
+            for topic in &new.topics {
+                if topic.perm & READ_WRITE == READ_WRITE {
+                    broker.restricted.remove(&topic.name);
+                } else {
+                    broker.restricted.insert(topic.name.clone(), topic.perm);
+                }
+            }
+        }
         broker.cluster.clone_from(&new.cluster);
         broker.zone.clone_from(&new.zone);
         broker.acting_master = new.acting_master;
@@ -491,10 +513,18 @@ impl Routes {
         broker.addresses.values().find(|entry| entry.address == address).map(|entry| entry.version)
     }
 
-    /// Applies `perm` to the permissions of every topic on `broker`, and returns the number of topics.
-    pub fn set_perm(&mut self, broker: &str, perm: impl Fn(i32) -> i32) -> usize {
-        let queue_data = self.topics.values_mut().filter_map(|queues| queues.get_mut(broker));
-        queue_data.map(|data| data.perm = perm(data.perm)).count()
+    /// Removes or restores the write permission of every topic on `broker`, and returns the number of topics. No route gets a
+    /// permission that the broker itself denies.
+    pub fn set_writable(&mut self, broker: &str, is_writable: bool) -> usize {
+        let restricted = |topic: &str| self.brokers.get(broker)?.restricted.get(topic).copied();
+        let mut count = 0;
+        for (topic, queues) in self.topics.iter_mut() {
+            if let Some(data) = queues.get_mut(broker) {
+                data.perm = if is_writable { restricted(topic).unwrap_or(READ_WRITE) } else { data.perm & !WRITE };
+                count += 1;
+            }
+        }
+        count
     }
 
     /// Removes a topic from all brokers, or only from the absent ones and those in `cluster`.
@@ -606,6 +636,30 @@ mod tests {
     }
 
     #[test]
+    fn first_master_removes_the_topics_that_only_a_replica_has() {
+        let full =
+            |id, topics| RegisterBroker { is_full: Some(true), acting_master: Some(false), ..broker(id, 1, topics) };
+        let mut routes = Routes::default();
+        routes.register(&full(1, &["T", "U", "deleted"]), false).expect("slave");
+        routes.register(&full(0, &["T", "U"]), false).expect("master");
+        assert_eq!(routes.topics().collect::<Vec<_>>(), ["T", "U"]);
+        routes.unregister("C", "b", "10.0.0.0:10911", 0);
+        routes.register(&full(0, &["T", "V"]), false).expect("a master with another store");
+        assert_eq!(routes.topics().collect::<Vec<_>>(), ["T", "U", "V"]);
+    }
+
+    #[test]
+    fn restored_write_permission_leaves_a_read_only_topic_alone() {
+        let mut master = broker(0, 1, &["T", "U"]);
+        master.topics[1].perm = 4;
+        let mut routes = Routes::default();
+        routes.register(&master, false).expect("master");
+        assert_eq!([false, true].map(|is_writable| routes.set_writable("b", is_writable)), [2, 2]);
+        let perm = |topic| routes.route(topic, RouteOptions::default()).map(|route| route.queues[0].perm);
+        assert_eq!(["T", "U"].map(perm), [Some(6), Some(4)]);
+    }
+
+    #[test]
     fn first_registration_is_full_and_later_ones_are_incremental() {
         let mut routes = Routes::default();
         assert!(routes.register(&broker(0, 1, &["T"]), false).is_err());
@@ -676,7 +730,7 @@ mod tests {
         assert!(!routes.has_topic("X"), "one of the brokers is not registered");
         routes.register_topic("X", vec![queue("b", 3)]);
         assert!(routes.topics_with(1, 1).eq(["X"]) && routes.topics_with(3, 2).next().is_none());
-        assert_eq!((routes.set_perm("b", |perm| perm & !WRITE), routes.set_perm("unknown", |_| 6)), (3, 0));
+        assert_eq!((routes.set_writable("b", false), routes.set_writable("unknown", true)), (3, 0));
         assert_eq!(routes.route("V", RouteOptions::default()).map(|route| route.queues[0].perm), Some(4));
     }
 }
