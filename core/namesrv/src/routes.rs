@@ -518,7 +518,7 @@ impl Routes {
     pub fn set_writable(&mut self, broker: &str, is_writable: bool) -> usize {
         let restricted = |topic: &str| self.brokers.get(broker)?.restricted.get(topic).copied();
         let mut count = 0;
-        for (topic, queues) in self.topics.iter_mut() {
+        for (topic, queues) in &mut self.topics {
             if let Some(data) = queues.get_mut(broker) {
                 data.perm = if is_writable { restricted(topic).unwrap_or(READ_WRITE) } else { data.perm & !WRITE };
                 count += 1;
