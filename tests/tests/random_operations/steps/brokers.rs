@@ -147,6 +147,8 @@ impl Trial {
         let file = self.random.pick(&REDUNDANT_FILES);
         match self.servers.nodes[id].role {
             Role::Namesrv | Role::Slave | Role::Raft if self.random.one_in(2) => self.shell(&format!("rm -rf n{id}")),
+            // A restored store has one copy of its users, and its broker rightly refuses to start without it.
+            _ if file == "config/users.json" && !self.servers.dir.join(&format!("n{id}/{file}.bak")).exists() => {}
             _ => self.shell(&format!("rm -rf n{id}/{file}")),
         }
         self.servers.start(id);
