@@ -22,6 +22,9 @@ use super::{flush_mark, io_error};
 const DERIVED_FILES: [&str; 4] = ["checkpoint", "checkpoint.bak", "skylark/index", "timerwheel"];
 /// Directories whose content is derived from the log.
 const DERIVED_DIRS: [&str; 2] = ["index", "timerlog"];
+/// Directories with the queues. A reset removes them, because their end offsets may count messages that the source has lost.
+/// The replica then learns the ends from its source, as a new one does.
+const QUEUE_DIRS: [&str; 3] = ["consumequeue", "skylark/sums", super::light::DIR];
 /// The file with the log position from which all records were written while the broker was a slave or a Raft node.
 const REPLICATED_FROM: &str = "skylark/replicated";
 /// Size of the copy buffer, in bytes.
@@ -81,12 +84,7 @@ fn apply_locked<F: FileSystem>(files: &F, dir: &Path, resync: Resync) -> io::Res
     for name in DERIVED_FILES {
         ignore_not_found(files.remove(&dir.join(name)))?;
     }
-    for derived in DERIVED_DIRS.map(|name| dir.join(name)) {
-        for entry in fs::list(files, &derived)? {
-            files.remove(&derived.join(entry.name))?;
-        }
-        ignore_not_found(files.sync_dir(&derived))?;
-    }
+    DERIVED_DIRS.iter().try_for_each(|name| clear_dir(files, &dir.join(name)))?;
     files.sync_dir(dir)?;
     if let Some(quarantine) = &quarantine {
         // Save a copy of the tables, because the master's topics, consumer groups and offsets will replace them.
@@ -129,15 +127,30 @@ fn apply_locked<F: FileSystem>(files: &F, dir: &Path, resync: Resync) -> io::Res
         }
         files.sync_dir(&log)?;
     }
-    if let Resync::ResetTo(at) = resync
-        && at.0 > 0
-    {
-        let file = files.open(&log.join(segment_name(at.0)), true)?;
-        file.set_len(size)?;
-        file.sync_data()?;
+    if let Resync::ResetTo(at) = resync {
+        QUEUE_DIRS.iter().try_for_each(|name| clear_dir(files, &dir.join(name)))?;
+        if at.0 > 0 {
+            let file = files.open(&log.join(segment_name(at.0)), true)?;
+            file.set_len(size)?;
+            file.sync_data()?;
+        }
     }
     files.sync_dir(&log)?;
     Ok(quarantine)
+}
+
+/// Durably removes the content of a directory, if it exists.
+fn clear_dir<F: FileSystem>(files: &F, dir: &Path) -> io::Result<()> {
+    for entry in fs::list(files, dir)? {
+        let path = dir.join(entry.name);
+        if entry.is_dir {
+            clear_dir(files, &path)?;
+            files.remove_dir(&path)?;
+        } else {
+            files.remove(&path)?;
+        }
+    }
+    ignore_not_found(files.sync_dir(dir)).map(drop)
 }
 
 /// Copies a file of `size` bytes, leaving holes where it contains only zeros.
@@ -240,6 +253,17 @@ mod tests {
             assert_eq!(dir.0.join("parted-1").exists(), !is_deleted, "{case}");
             assert!(!names(&dir.0.join("commitlog")).contains(&segment_name(SIZE)), "{case}");
         }
+    }
+
+    #[test]
+    fn reset_forgets_the_ends_of_all_queues() {
+        let dir = store();
+        for name in QUEUE_DIRS {
+            fs::create_dir_all(dir.0.join(name).join("T/0")).expect("create a queue");
+            fs::write(dir.0.join(name).join("T/0").join(segment_name(0)), [1]).expect("write an entry");
+        }
+        apply(&OsFileSystem::default(), &dir.0, Resync::ResetTo(LogPos(7 * SIZE))).expect("reset log");
+        assert!(QUEUE_DIRS.iter().all(|name| names(&dir.0.join(name)).is_empty()));
     }
 
     #[test]
