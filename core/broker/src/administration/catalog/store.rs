@@ -15,7 +15,7 @@ use skylark_store::{Store, Table};
 use super::context::CatalogContext;
 use crate::Broker;
 use crate::state::catalog::StoreState;
-use crate::state::catalog::identity::{Baseline, conflict, replica_conflict};
+use crate::state::catalog::identity::{Baseline, conflict, replica_conflict, successor_id};
 
 /// Minimum interval between two marks, in ms.
 const MARK_MS: u64 = 1000;
@@ -154,7 +154,7 @@ impl<S: Store> CatalogContext<'_, S> {
             state.mark = None;
             // The entries with which a Raft group starts are no messages.
             let start = if self.stored_count() == 0 { self.log.end().0 } else { end };
-            self.set_store_id(self.random_id("store ID"), start);
+            self.set_store_id(successor_id(self.tables.holder.store_id.as_deref(), &self.random_id("store ID")), start);
         } else if self.tables.holder.store_id.is_none() {
             let known = marks.into_iter().find(|mark| mark.end > 0).map(|mark| (mark.id, mark.start));
             let (id, start) = known.unwrap_or_else(|| (self.random_id("store ID"), 0));

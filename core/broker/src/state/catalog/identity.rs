@@ -20,6 +20,17 @@ impl Baseline {
     }
 }
 
+/// Returns the start of a store ID. An older copy of a store keeps it when it gets a new ID.
+fn origin(id: &str) -> &str {
+    id.get(..8).unwrap_or(id)
+}
+
+/// Returns the ID of a store that has replaced a lost one. `random` has 16 digits.
+pub fn successor_id(former: Option<&str>, random: &str) -> String {
+    let origin = former.map_or("", origin);
+    [origin, &random[origin.len()..]].concat()
+}
+
 /// Returns why the store of `holder` must not serve as `name`. `expected` is the last mark of that name, and `masters` has
 /// the store ID of each running master.
 pub fn conflict(
@@ -41,7 +52,7 @@ pub fn conflict(
     }
     let former = &holder.name;
     let own = holder.store_id.as_ref()?;
-    expected.filter(|mark| former != name && mark.id != *own).map(|_| {
+    expected.filter(|mark| former != name && origin(&mark.id) != origin(own)).map(|_| {
         format!(
             "{name} has the store of {former} instead of its own; restart it with the right data directory, or run \
              `skylark retire {name}` first to give its name to this store"
@@ -52,7 +63,7 @@ pub fn conflict(
 /// Like [`conflict`], for a replica, which would replace the log of `holder` with that of its master.
 pub fn replica_conflict(name: &str, holder: &Holder, expected: Option<&StoreMark>) -> Option<String> {
     let former = &holder.name;
-    (former != name && expected?.id != *holder.store_id.as_ref()?).then(|| {
+    (former != name && origin(&expected?.id) != origin(holder.store_id.as_ref()?)).then(|| {
         format!("this replica of {name} has the store of {former}; restart it with its own or an empty data directory")
     })
 }
@@ -88,6 +99,7 @@ mod tests {
             ("a rename", "c", Some("x"), None, ("b", "y"), false),
             ("a rename whose former name has a new store", "c", Some("x"), None, ("a", "y"), false),
             ("the undo of a rename", "c", Some("x"), Some("x"), ("b", "y"), false),
+            ("a copy from before a restore and a rename", "c", Some("01234567x"), Some("01234567y"), ("b", "y"), false),
             ("a member of an earlier release", "a", None, None, ("b", ""), false),
             ("a clone", "c", Some("x"), None, ("a", "x"), true),
             ("a clone of an earlier release", "c", None, None, ("a", "x"), true),
