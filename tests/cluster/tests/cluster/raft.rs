@@ -5,7 +5,7 @@ use skylark_core::machine::Machine;
 use skylark_core::output::ServerEvent;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::{Reply, SendResponse};
-use skylark_core::wire::request::{QueueRef, Request, SendMessage};
+use skylark_core::wire::request::{Attempt, QueueRef, Request, SendMessage};
 use skylark_test_cluster::{Node, World, address};
 
 use crate::replication::{message, read, topic};
@@ -109,6 +109,24 @@ fn acked_offset_commit_survives_leader_failure() {
     world.kill(last.expect("a third node"));
     world.request(next, Request::UpdateOffset { group: "G", queue, offset: 8, last_read: None });
     assert_eq!(world.response(), None, "the commit has no quorum");
+}
+
+#[test]
+fn new_leader_recognizes_a_first_attempt_that_its_retry_has_overtaken() {
+    let mut world = World::new();
+    let members = start_group(&mut world, 3);
+    world.run(5000);
+    let attempt = |world: &mut World, attempt| {
+        let (leader, _) = send(world, &members, b"x").expect("a leader is elected");
+        let send = SendMessage { attempt: Some(attempt), properties: "UNIQ_KEY\u{1}A", ..message("T", b"once") };
+        world.request(leader, Request::Send(send));
+        world.run(1000);
+        let Some(Reply::Sent(sent)) = world.response() else { panic!("the send failed") };
+        world.kill(leader);
+        world.run(3000);
+        sent.queue_offset
+    };
+    assert_eq!([Attempt::Repeated, Attempt::First].map(|it| attempt(&mut world, it)), [1, 1]);
 }
 
 #[test]

@@ -17,7 +17,7 @@ pub(super) struct Deliveries {
     received: BTreeSet<u64>,
     /// The nodes whose disk space the simulator has limited at some time.
     limited_disks: BTreeSet<usize>,
-    /// The messages whose producer was still sending when days passed, which ends the deduplication window.
+    /// The messages of which a broker received an attempt after days had passed, which ends the deduplication window.
     beyond_window: BTreeSet<u64>,
 }
 
@@ -102,9 +102,11 @@ impl Oracle {
         self.deliveries.recalls.contains_key(&number)
     }
 
-    pub(super) fn end_dedup_windows(&mut self) {
-        let unacked = self.sent.keys().filter(|number| !self.ledger.acked.contains_key(number));
-        self.deliveries.beyond_window.extend(unacked);
+    /// Records that a broker accepted a send request. An attempt on an abandoned connection can arrive after the ack.
+    pub(super) fn on_plain_send_attempt(&mut self, number: u64) {
+        if self.sent.get(&number).is_some_and(|sent| self.light.have_days_passed_since(sent.sent_at)) {
+            self.deliveries.beyond_window.insert(number);
+        }
     }
 
     /// Records that the simulator limited the free disk space of `node`.

@@ -116,6 +116,10 @@ enum Cause {
 }
 
 impl Light {
+    pub(super) fn have_days_passed_since(&self, time: u64) -> bool {
+        self.day_jumps.last().is_some_and(|at| *at >= time)
+    }
+
     pub(super) fn new(plan: &Plan) -> Self {
         let cluster = &plan.cluster;
         let mut light = Self::default();
@@ -186,7 +190,6 @@ impl Queue {
 impl Oracle {
     pub fn on_days_passed(&mut self, time: u64) {
         self.light.day_jumps.push(time);
-        self.end_dedup_windows();
     }
 
     /// Records a request of the light client that a replica of `broker` is about to handle. The request is retried if

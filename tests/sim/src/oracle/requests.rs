@@ -13,6 +13,8 @@ pub enum ObservedRequest {
     Unlock(LockRequest),
     /// An attempt to store the delay-level or timer message with this number.
     DeferredSend(u64),
+    /// A send of the message with this number, for immediate delivery.
+    Send(u64),
 }
 
 impl ObservedRequest {
@@ -23,8 +25,10 @@ impl ObservedRequest {
             Request::Group(Group::Unlock { queues }) => LockRequest::decode(queues.0).ok().map(Self::Unlock),
             // A consumer whose send-back has failed sends a delayed copy of any message to its retry topic.
             Request::Send(send) if !send.topic.starts_with("%RETRY%") => {
-                [DELAY, TIMER_DELAY_MS].into_iter().find_map(|name| properties::get(send.properties, name))?;
-                send.body.first_chunk().map(|number| Self::DeferredSend(u64::from_be_bytes(*number)))
+                let number = u64::from_be_bytes(*send.body.first_chunk()?);
+                let is_deferred =
+                    [DELAY, TIMER_DELAY_MS].iter().any(|name| properties::get(send.properties, name).is_some());
+                Some(if is_deferred { Self::DeferredSend(number) } else { Self::Send(number) })
             }
             _ => None,
         }
@@ -38,6 +42,7 @@ impl Oracle {
             ObservedRequest::Lock(request) => self.locks.on_lock_request(time, call, request),
             ObservedRequest::Unlock(request) => self.locks.on_unlock_request(&request),
             ObservedRequest::DeferredSend(number) => self.deliveries.on_send_attempt(broker, number),
+            ObservedRequest::Send(number) => self.on_plain_send_attempt(number),
         }
     }
 }

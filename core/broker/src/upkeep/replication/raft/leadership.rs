@@ -51,6 +51,8 @@ impl<S: Store> Broker<S> {
         self.config.role = Role::SyncMaster;
         self.config.id = 0;
         self.history.own_from = self.log.end();
+        // A first attempt may still arrive here, although the former leader has stored its retry.
+        self.log.dedup.link();
         node.table_sync = TableSync::Idle;
         if core::mem::take(&mut node.meta.tables_outdated) {
             // No node with intact tables could win the election, so the group continues with this node's tables.
