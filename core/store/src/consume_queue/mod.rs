@@ -323,7 +323,7 @@ impl ConsumeQueues {
     /// needs this when its source broker has already deleted all earlier messages of the queue.
     pub fn advance_empty(&mut self, key: TopicKey, queue_id: u32, offset: QueueOffset) {
         let queue = self.queue(key, queue_id);
-        if queue.next < offset && queue.min == queue.max() {
+        if queue.max() < offset && queue.min == queue.max() {
             // The files keep their entries, so the digest and the checksum of their last page stay the same.
             let Queue { is_dirty, kept_min, deleted_end, digest_term, .. } = *queue;
             let crc = if offset / PAGE == queue.max() / PAGE { queue.open_crc } else { 0 };
@@ -331,7 +331,8 @@ impl ConsumeQueues {
                 kept_min,
                 deleted_end,
                 min: offset,
-                next: offset,
+                // A Raft node may have assigned later offsets to records that are not committed yet.
+                next: queue.next.max(offset),
                 saved: offset,
                 recent: VecDeque::new(),
                 recent_from: offset,

@@ -63,6 +63,15 @@ fn deletion_hides_entries_that_become_visible_afterward() {
 }
 
 #[test]
+fn empty_queue_advances_below_an_uncommitted_record() {
+    let mut queues = ConsumeQueues::new(true);
+    let topic = queues.intern("T");
+    queues.advance_next_offset(topic, 0, 7);
+    queues.advance_empty(topic, 0, 6);
+    assert_eq!((queues.bounds(topic, 0).max, queues.next_offset(topic, 0)), (6, 7));
+}
+
+#[test]
 fn empty_queue_advances_to_offset_of_another_broker() {
     // This test covers guarantee ORD-1.
     let mut queues = ConsumeQueues::new(true);
