@@ -217,8 +217,11 @@ impl<S: Store> Broker<S> {
                 if !(is_due || are_saved && is_durable) {
                     return Next::Wait(Stage::Saving { log_end, tables });
                 }
-                let kept = self.undurable_copy(run).filter(|_| !is_durable);
-                run.limit = kept.map_or(run.limit, |source| self.segment_start(source));
+                if let Some(source) = self.undurable_copy(run).filter(|_| !is_durable) {
+                    run.limit = self.segment_start(source);
+                    // The record may be in a part.
+                    run.shares.values_mut().for_each(|share| share.floor = share.floor.min(source));
+                }
                 if run.shares.is_empty() && self.log.kept().garbage.is_empty() {
                     return self.approve_deletion(now, run, run.limit);
                 }
