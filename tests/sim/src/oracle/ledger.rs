@@ -11,7 +11,7 @@ use skylark_core::wire::body::losses::Loss;
 use skylark_store::kept::PartId;
 use skylark_store::kept::part::hash_topic;
 
-use super::{Oracle, QueuePosition, ReportedPosition};
+use super::{Oracle, QueuePosition, ReportedPosition, SeenMessage};
 use crate::workload::{DISCARDED, group_name, subscribes_to, topic_name};
 
 /// The reason why a group does not have to consume a message.
@@ -56,6 +56,8 @@ pub(super) struct Ledger {
     reported: Reports,
     /// The brokers whose slave has replaced its master.
     pub promoted: BTreeSet<usize>,
+    /// The positions whose messages a replaced log does not have, until its broker has started.
+    pub displaced: BTreeSet<QueuePosition>,
     /// The brokers that run on the log of a promoted slave or a restored backup.
     pub replaced_logs: BTreeSet<usize>,
     /// The part of the log that each node deleted last.
@@ -158,6 +160,17 @@ impl Oracle {
                 bytes.get(offset as usize..).filter(|rest| !rest.is_empty())
             })
         };
+        let is_displaced = |at: &QueuePosition, seen: &SeenMessage| {
+            let other = bytes_at(seen.position).and_then(|bytes| Record::parse(bytes).ok());
+            let is_same = |record: &Record<'_>| {
+                record.queue_offset as u64 == at.offset && record.body.starts_with(&seen.number.to_be_bytes())
+            };
+            bytes_at(seen.position).is_some()
+                && other.is_none_or(|(record, _)| !is_same(&record))
+                && acks.get(&seen.position).is_none_or(|ack| !ack.replicated)
+        };
+        let displaced = self.seen.iter().filter(|(at, seen)| at.broker == broker && is_displaced(at, seen));
+        self.ledger.displaced.extend(displaced.map(|(at, _)| *at));
         for (body, copies) in &mut self.ledger.copies {
             for copy in copies.iter_mut().filter(|copy| copy.broker == broker) {
                 let Some(bytes) = bytes_at(copy.range.start) else { continue };

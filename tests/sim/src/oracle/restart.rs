@@ -303,7 +303,10 @@ impl Oracle {
         }
         // For each queue, find the offsets that clients saw before the crash but that recovery did not restore. The
         // broker may reuse these offsets for new messages, so record them as the queue's loss window.
+        let displaced: Vec<_> = self.ledger.displaced.extract_if(.., |at| at.broker == node).collect();
         for (queue, max) in maxes {
+            // A backup can have a log tail that a power failure has since removed, and whose offsets were reused.
+            let max = displaced.iter().find(|at| at.at(0) == queue).map_or(max, |at| at.offset.min(max));
             let mut end = max;
             let mut any_unrecoverable = false;
             let missing: Vec<QueuePosition> =

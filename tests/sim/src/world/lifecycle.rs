@@ -197,7 +197,8 @@ impl World {
     }
 
     /// Returns whether another node of Raft group `of` has all the data of `node`. A peer that is being removed does
-    /// not count, because it may no longer be in the group.
+    /// not count, because it may no longer be in the group. Neither does the last node with data while it has unflushed
+    /// entries: the others must wait for those, and a crash could lose them.
     pub(super) fn has_complete_peer(&self, of: usize, node: usize) -> bool {
         let has_all = |other: &usize| {
             let own = node::log_segments(&self.nodes[node].disk);
@@ -206,7 +207,13 @@ impl World {
                 theirs.get(name).is_some_and(|candidate| candidate.starts_with(bytes))
             };
             let stays = *other != node && !self.nodes[*other].removing;
-            stays && !own.is_empty() && own.iter().all(has) && node::has_tables(&self.nodes[*other].disk)
+            let peer = &self.nodes[*other];
+            let is_last = self
+                .members(of)
+                .iter()
+                .all(|it| [node, *other].contains(it) || !node::has_tables(&self.nodes[*it].disk));
+            let is_flushed = peer.broker_status().is_none_or(|status| status.log.end <= status.log.flushed);
+            stays && !own.is_empty() && own.iter().all(has) && node::has_tables(&peer.disk) && (is_flushed || !is_last)
         };
         self.members(of).iter().any(has_all)
     }
