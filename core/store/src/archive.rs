@@ -19,7 +19,7 @@
 //! ConsumeQueue entries can be rebuilt from the log. They are required only for a queue whose newest messages retention
 //! has deleted: its last entry is the only record of where that queue ends (ORD-1).
 //!
-//! The light sections serve the same purpose for light queues.
+//! The light sections serve the same purpose for light queues. Both kinds are either before all log sections or after them.
 //!
 //! This module does no I/O. [`Writer`] returns the bytes to write, and [`Reader`] accepts input in chunks of any size.
 //! [`scan_range`] splits a log into ranges that are valid log sections.

@@ -82,6 +82,8 @@ pub trait File: Debug + Send + Sync + 'static {
     fn prefetch(&self, _range: Range<u64>) {}
     /// Starts reading exactly `range` into memory, and returns immediately.
     fn read_ahead(&self, _range: Range<u64>) {}
+    /// Hints that the flushed pages of `range` may leave the page cache.
+    fn evict(&self, _range: Range<u64>) {}
 
     /// Returns the number of bytes at the start of `range` whose slice can be read without waiting for the disk.
     fn cached_len(&self, range: Range<u64>) -> u64 {

@@ -98,7 +98,7 @@ use kept::KeptFiles;
 #[cfg(unix)]
 pub use namesrv::NamesrvStore;
 #[cfg(unix)]
-pub use os::{OsFile, OsFileSystem};
+pub use os::{OsFile, OsFileSystem, evict};
 pub use shortage::Shortage;
 
 /// Default size of a log segment, in bytes. Java: `mappedFileSizeCommitLog`.

@@ -336,6 +336,10 @@ impl File for OsFile {
         _ = posix_fadvise(&self.file, range.start as i64, (range.end - range.start) as i64, POSIX_FADV_WILLNEED);
     }
 
+    fn evict(&self, range: Range<u64>) {
+        evict(&self.file, range);
+    }
+
     fn cached_len(&self, range: Range<u64>) -> u64 {
         let range = range.start as usize..range.end as usize;
         self.mapping().map_or(range.len(), |cache| cache.cached_len(&self.file, range)) as u64
@@ -421,6 +425,16 @@ fn fallocate(file: &fs::File, flags: nix::fcntl::FallocateFlags, at: u64, len: u
             Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => return Ok(false),
             Err(error) => return Err(error.into()),
         }
+    }
+}
+
+/// Hints that the flushed pages of `range` may leave the page cache. Only Linux has such a hint.
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
+pub fn evict(file: &fs::File, range: Range<u64>) {
+    #[cfg(target_os = "linux")]
+    if !range.is_empty() {
+        use nix::fcntl::{PosixFadviseAdvice::POSIX_FADV_DONTNEED, posix_fadvise};
+        _ = posix_fadvise(file, range.start as i64, (range.end - range.start) as i64, POSIX_FADV_DONTNEED);
     }
 }
 

@@ -173,9 +173,7 @@ impl Maintenance {
         let users = (!users.is_empty()).then(|| self.with_current_inner_user(users));
         let guard = DiskGuard::for_import(&self.dir);
         let mut pacer = Pacer::new(&self.engine);
-        // The check that follows the writes reads from the page cache.
-        let pace = |phase: &str, _, _| _ = (phase == "importing").then(|| pacer.step());
-        replace::stage(&self.dir, input, users.as_deref(), self.delay_levels.clone(), guard, pace)
+        replace::stage(&self.dir, input, users.as_deref(), self.delay_levels.clone(), guard, |_, _, _| pacer.step())
     }
 
     /// Replaces the user of the inner credentials in a users file, so that a restore revives no former inner secret.

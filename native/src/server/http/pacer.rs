@@ -13,7 +13,7 @@ use crate::server::engine::Engine;
 /// The minimum time between two pauses. The connection's buffers keep a slow network busy during such a short pause.
 const SLICE: Duration = Duration::from_millis(40);
 /// The length of a pause, as a share of the work before it.
-const PAUSE_RATIO: f32 = 0.5;
+const PAUSE_RATIO: f32 = 0.75;
 /// A stalled client must not cause a long pause.
 const MAX_PAUSE: Duration = Duration::from_millis(500);
 

@@ -19,46 +19,81 @@ use crate::fs::FileSystem;
 use crate::light::LightFiles;
 use crate::segments::Segments;
 
-/// Recovers the queues as if the log ended at `checkpoint.flushed`. If the queue files do not match the checkpoint, the
-/// queues are rebuilt, and written if `saves` is set. `progress` receives the number of log bytes scanned.
-pub(super) fn recover_queues<F: FileSystem>(
-    log: &Segments<F>,
-    (units, light): (&mut ConsumeQueueFiles<F>, &mut LightFiles<F>),
-    checkpoint: Checkpoint,
-    delay_levels: DelayLevels,
+/// The queue files of a store.
+pub(super) type QueueFiles<'a, F> = (&'a mut ConsumeQueueFiles<F>, &'a mut LightFiles<F>);
+
+/// Recovers the queues as if the log ended at a checkpoint's flushed position. If the queue files do not match the
+/// checkpoint, the queues are rebuilt.
+pub(super) struct QueueRecovery {
+    recovery: Recovery,
+    pub end: LogPos,
+    /// Whether rebuilt queues are written.
     saves: bool,
-    mut progress: impl FnMut(u64),
-) -> io::Result<RecoveredStore> {
-    let end = checkpoint.flushed.max(log.first());
-    let inventory = StoreInventory {
-        segment: log.size(),
-        log: log.first()..end,
-        checkpoint: Some(checkpoint.encode(&[])),
-        queues: units.inventory()?,
-        light: light.extent()?,
-        clean: true,
-    };
-    let recovery = Recovery::new(inventory).map_err(|_| io::Error::other("unsupported checkpoint version"))?;
-    let mut recovery = recovery.with_levels(delay_levels).with_seed(RandomState::new().hash_one(0));
-    let mut buffer = Vec::new();
-    loop {
-        match recovery.step() {
-            RecoveryStep::Load(mut miss) => {
-                if let CacheMiss::Log { at, len } = &mut miss {
-                    *len = end.0.saturating_sub(at.0).min(*len as u64) as usize;
+    buffer: Vec<u8>,
+}
+
+impl QueueRecovery {
+    pub fn new<F: FileSystem>(
+        log: &Segments<F>,
+        (units, light): QueueFiles<'_, F>,
+        checkpoint: Checkpoint,
+        delay_levels: DelayLevels,
+        saves: bool,
+    ) -> io::Result<Self> {
+        let end = checkpoint.flushed.max(log.first());
+        let inventory = StoreInventory {
+            segment: log.size(),
+            log: log.first()..end,
+            checkpoint: Some(checkpoint.encode(&[])),
+            queues: units.inventory()?,
+            light: light.extent()?,
+            clean: true,
+        };
+        let recovery = Recovery::new(inventory).map_err(|_| io::Error::other("unsupported checkpoint version"))?;
+        let recovery = recovery.with_levels(delay_levels).with_seed(RandomState::new().hash_one(0));
+        Ok(Self { recovery, end, saves, buffer: Vec::new() })
+    }
+
+    /// Continues until recovery needs the log after `written`. `progress` receives the number of log bytes scanned.
+    pub fn advance<F: FileSystem>(
+        &mut self,
+        log: &Segments<F>,
+        (units, light): QueueFiles<'_, F>,
+        written: LogPos,
+        mut progress: impl FnMut(u64),
+    ) -> io::Result<()> {
+        loop {
+            match self.recovery.step() {
+                RecoveryStep::Load(mut miss) => {
+                    if let CacheMiss::Log { at, len } = &mut miss {
+                        *len = self.end.0.saturating_sub(at.0).min(*len as u64) as usize;
+                        if written < self.end && written < at.plus(*len as u64) {
+                            return Ok(());
+                        }
+                    }
+                    crate::load(&mut self.recovery, miss, log, (units, light), &mut self.buffer);
                 }
-                crate::load(&mut recovery, miss, log, (units, light), &mut buffer);
-            }
-            RecoveryStep::Save(runs, blocks) => {
-                if saves {
-                    units.write(&runs)?;
-                    light.write(&blocks)?;
+                RecoveryStep::Save(runs, blocks) => {
+                    if self.saves {
+                        units.write(&runs)?;
+                        light.write(&blocks)?;
+                    }
+                    progress(self.recovery.progress().scanned);
+                    self.recovery.handle_saved();
                 }
-                progress(recovery.progress().scanned);
-                recovery.handle_saved();
+                RecoveryStep::Finished => return Ok(()),
             }
-            RecoveryStep::Finished => return Ok(recovery.finish()),
         }
+    }
+
+    /// Reads the rest of the log, and returns the queues.
+    pub fn finish<F: FileSystem>(
+        mut self,
+        log: &Segments<F>,
+        files: QueueFiles<'_, F>,
+        progress: impl FnMut(u64),
+    ) -> io::Result<RecoveredStore> {
+        self.advance(log, files, self.end, progress).map(|()| self.recovery.finish())
     }
 }
 

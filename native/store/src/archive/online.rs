@@ -18,7 +18,7 @@ use skylark_store::Table;
 use skylark_store::archive::ArchiveHeader;
 use skylark_store::checkpoint::{Checkpoint, CheckpointFile};
 
-use super::checkpointed::{recover_queues, scan_tail};
+use super::checkpointed::{QueueRecovery, scan_tail};
 use super::{Exported, TransferError, queue_ends, read_tables, write_archive};
 use crate::consume_queue::ConsumeQueueFiles;
 use crate::disk_limit::{self, DiskGuard};
@@ -75,7 +75,8 @@ pub fn export_online(
     let mut units = ConsumeQueueFiles::new(files, path.join("consumequeue"), path.join("skylark/sums"));
     let mut light = LightFiles::new(files, path, segment);
     // Rebuilt queue entries are not exported, so the delay levels do not matter.
-    let recovered = recover_queues(&log, (&mut units, &mut light), checkpoint, DelayLevels::default(), false, |_| ())
+    let recovered = QueueRecovery::new(&log, (&mut units, &mut light), checkpoint, DelayLevels::default(), false)
+        .and_then(|recovery| recovery.finish(&log, (&mut units, &mut light), |_| ()))
         .map_err(TransferError::Store)?;
     let ends = queue_ends(&recovered.queues, &mut units, saved.raft.as_ref())?;
 

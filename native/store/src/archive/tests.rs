@@ -1,5 +1,8 @@
 //! Tests exports and imports on real files.
 
+use std::fs;
+
+use skylark_core::record::DelayLevels;
 use skylark_core::wire::body::EmptyQueue;
 use skylark_store::conformance::sample;
 use skylark_store::{ReadResult, Store as _, StoreRequest};
@@ -76,6 +79,30 @@ fn export_then_import_preserves_the_store() {
         assert_eq!(content(&copy), content(&store));
     }
     assert!(exported(&copy).0 == file, "the log is the same, byte for byte");
+}
+
+#[test]
+fn queue_ends_may_be_before_or_after_the_log_but_not_both() {
+    let (_dir, store) = sample_store();
+    let (file, _) = exported(&store);
+    let mut reader = skylark_store::archive::Reader::new();
+    reader.push(&file);
+    let sections: Vec<_> = std::iter::from_fn(|| reader.next_section().expect("valid")).collect();
+    let with_late_ends = |is_late: fn(&UnitRun) -> bool| {
+        let mut sections = sections.clone();
+        sections.sort_by_key(|section| match section {
+            Section::Units(run) => u8::from(is_late(run)),
+            other => 2 * u8::from(*other == Section::End),
+        });
+        let (mut writer, mut bytes) = Writer::new(&reader.header().expect("a header"), &[]);
+        bytes.extend(sections.iter().flat_map(|section| writer.section(section)));
+        bytes
+    };
+    let target = TempDir::new();
+    let error = import_now(&target.0, &with_late_ends(|run| &*run.topic == "U")).expect_err("refused");
+    assert!(error.contains("both before and after its log"), "{error}");
+    import_now(&target.0, &with_late_ends(|_| true)).expect("imported");
+    assert!(exported(&open_with(&target.0, SIZE)).0 == file, "the store is the same");
 }
 
 #[test]

@@ -200,6 +200,22 @@ impl<F: FileSystem> Segments<F> {
         fs::read_or_zeros(&segment.file, out, at.0 % self.size)
     }
 
+    /// Returns whether the page cache has all of a range within one segment.
+    pub fn is_cached(&self, at: LogPos, len: u64) -> bool {
+        self.segment(at)
+            .zip(self.file_range(at, len))
+            .is_some_and(|(segment, range)| segment.file.cached_len(range) == len)
+    }
+
+    /// Lets a range leave the page cache, so that a bulk transfer does not displace what consumers read.
+    pub fn evict(&self, range: Range<LogPos>) {
+        let indexes = range.start.0 / self.size..range.end.0.div_ceil(self.size);
+        for (index, segment) in unpoison(self.files.read()).range(indexes) {
+            let base = index * self.size;
+            segment.file.evict(range.start.0.saturating_sub(base)..(range.end.0 - base).min(self.size));
+        }
+    }
+
     /// Returns `len` log bytes at `at`. Returns a cache miss if the checksums of the records in that range must be
     /// verified first, or if the bytes are not in memory.
     pub fn read(&self, at: LogPos, len: usize) -> ReadResult<<F::File as File>::Slice> {

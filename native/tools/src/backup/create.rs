@@ -218,6 +218,7 @@ impl Write for GuardedFile {
         self.guard.check_growth(self.len, bytes.len() as u64).map_err(io::Error::other)?;
         if self.len / FLUSH_BYTES != (self.len + bytes.len() as u64) / FLUSH_BYTES {
             self.file.sync_data()?;
+            skylark_file_store::evict(&self.file, self.len.saturating_sub(2 * FLUSH_BYTES)..self.len);
         }
         self.file.write(bytes).inspect(|written| self.len += *written as u64)
     }
