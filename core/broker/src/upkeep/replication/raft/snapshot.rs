@@ -48,9 +48,10 @@ impl<S: Store> Broker<S> {
     pub(super) fn sync_tables(&mut self, now: Instant) {
         let Some(node) = self.replication.raft.as_mut().filter(|node| node.needs_snapshot()) else { return };
         match node.leader() {
-            None => node.leaderless_ticks += usize::from(node.could_restore_service()),
-            Some(leader) if leader != node.id => node.leaderless_ticks = 0,
-            Some(_) => {}
+            Some(leader) if leader == node.id => {}
+            Some(leader) if node.peers.0.get(&leader).is_none_or(|peer| peer.is_current) => node.leaderless_ticks = 0,
+            // A leader that lacks tables sends no snapshot. It waits for a peer that can take over.
+            _ => node.leaderless_ticks += usize::from(node.could_restore_service()),
         }
         match &node.table_sync {
             TableSync::Saving(versions) if self.writer.are_saved(versions) => {
