@@ -199,6 +199,8 @@ enum Purpose {
         attempt: namesrv::Attempt,
     },
     Send(SendId),
+    /// Identifies this broker for a send.
+    IdentifyBroker(SendId, Arc<str>),
     Heartbeat {
         address: String,
         version: u64,
@@ -368,6 +370,7 @@ impl Client {
             Purpose::SyncLite(assign) => self.on_lite_synced(now, assign, Err(error)),
             Purpose::Route { topic, default, attempt } => self.on_route_failed(now, topic, default, attempt, &error),
             Purpose::Send(id) => self.on_send_failed(now, id, error, was_sent),
+            Purpose::IdentifyBroker(id, _) => self.on_identify_failed(now, id, error),
             Purpose::Heartbeat { address, version } => self.heartbeats.on_failed(&address, version),
             Purpose::Members { group, topic } => self.on_members_failed(now, group, &topic, &error),
             Purpose::QueryOffset(assign) | Purpose::StartOffset(assign) | Purpose::Pull(assign) => {
@@ -511,10 +514,16 @@ impl Machine for Client {
                     self.on_route_response(now, topic, default, attempt, response);
                 }
                 Purpose::Authenticate(conn, version) => self.on_authenticated(now, conn, version, response),
-                Purpose::Send(_) | Purpose::Pull(_) | Purpose::Pop(_) | Purpose::Admin { .. } if IS_RAW_ONLY => {}
+                Purpose::Send(_)
+                | Purpose::IdentifyBroker(..)
+                | Purpose::Pull(_)
+                | Purpose::Pop(_)
+                | Purpose::Admin { .. }
+                    if IS_RAW_ONLY => {}
                 Purpose::CommitStart(assign) => self.on_start_committed(now, assign, response.is_success()),
                 Purpose::SyncLite(assign) => self.on_lite_synced(now, assign, Ok(response)),
                 Purpose::Send(id) => self.on_send_response(now, id, response),
+                Purpose::IdentifyBroker(id, broker) => self.on_identify_response(now, id, broker, response),
                 Purpose::Heartbeat { address, version } => self.on_heartbeat_response(now, &address, version, response),
                 Purpose::GroupHeartbeat { address, group } => {
                     self.on_group_heartbeat_response(now, &address, group, response);

@@ -5,7 +5,7 @@
 //! responses avoid `core::fmt`.
 
 use super::codes::{Language, VERSION, request as rc};
-use super::frame::{Frame, MAX_HEADER};
+use super::frame::Frame;
 use super::id::{crc, write_offset_id};
 use super::reply::{GenericResponse, Positions, Reply, SendResponse};
 #[cfg(not(feature = "all-requests"))]
@@ -21,8 +21,6 @@ use crate::wire::reason::{REASON, RETRY_AFTER};
 
 /// Maximum length of an offset message id plus a comma, in bytes.
 const ID_BYTES: usize = 57;
-/// Maximum number of message ids in the response to a batch send.
-const MAX_IDS: usize = (MAX_HEADER - 1024) / ID_BYTES;
 
 /// The default `MSG_REGION` and `TRACE_ON` fields that start a send response, in binary and in JSON form.
 const REGION: [&[u8]; 2] = [
@@ -307,11 +305,8 @@ fn write_send_response<const BINARY: bool>(opaque: i32, sent: &SendResponse, out
     w.field("msgId", |out| match &sent.positions {
         Positions::One(at) => write_offset_id(out, host, *at),
         Positions::Many(all) => {
-            // Truncate the id list so that the header fits in `MAX_HEADER`, the largest that Skylark's clients accept.
-            // Apache's clients only display the list and do not use individual ids.
-            let listed = &all[..all.len().min(MAX_IDS)];
-            out.reserve(listed.len() * ID_BYTES);
-            for (i, at) in listed.iter().enumerate() {
+            out.reserve(all.len() * ID_BYTES);
+            for (i, at) in all.iter().enumerate() {
                 if i > 0 {
                     out.push(b',');
                 }

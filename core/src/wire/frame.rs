@@ -17,8 +17,10 @@ use crate::prelude::*;
 
 /// Default limit for the size of a whole frame, in bytes.
 pub const MAX_FRAME: usize = 16 << 20;
-/// Maximum header size in bytes.
-pub const MAX_HEADER: usize = 256 << 10;
+/// Maximum size of a request's header, in bytes.
+const MAX_REQUEST_HEADER: usize = 256 << 10;
+/// Maximum size of a response's header, in bytes. It has an ID for each message of a batch.
+pub const MAX_HEADER: usize = 4 << 20;
 /// Between reads, [`Frames`] keeps memory for at most this many frames, with 16 header fields each.
 const RETAINED_FRAMES: usize = 256;
 /// Size of the frame prefix: total length, serialization type and header length.
@@ -102,6 +104,9 @@ impl Frames {
         };
         HeaderScanner::new(buf.get_mut(..from + header_len).unwrap_or_default(), from, &mut self.fields)
             .run(&mut header)?;
+        if header_len > MAX_REQUEST_HEADER && header.flag & 1 == 0 {
+            return Err(WireError::TooLong { item: "header", max: MAX_REQUEST_HEADER });
+        }
         if !header.binary {
             header.fields = Span::new(first, self.fields.len());
         }

@@ -5,7 +5,7 @@ use skylark_core::record::{Record, batch};
 use skylark_core::session::{Incoming, Session};
 use skylark_core::wire::body::transfer::requested_queues;
 use skylark_core::wire::encode;
-use skylark_core::wire::frame::MAX_HEADER;
+use skylark_core::wire::frame::{Frames, MAX_FRAME};
 use skylark_core::wire::request::{Admin, Body, Group};
 use skylark_core::wire::types::TopicConfig;
 
@@ -154,13 +154,16 @@ fn with_large_segments(config: BrokerConfig) -> World {
 fn large_batch_is_accepted_and_gets_default_properties() {
     let mut world = with_large_segments(BrokerConfig::default());
     let mut body = Vec::new();
-    for _ in 0..20_000 {
+    for _ in 0..1 << 16 {
         batch::write(&batch::BatchEntry { flag: 0, body: b"small", properties: "" }, &mut body);
     }
     let reply = world.request(Request::Send(SendMessage { batch: true, ..message("T", "", &body) }));
     let mut frame = Vec::new();
     encode::reply(&Call::new(ConnId(1), 1), &reply.expect("the batch gets a reply"), &mut frame);
-    assert!(frame.len() < MAX_HEADER, "the response fits the header limit of Skylark's clients");
+    let mut frames = Frames::new();
+    frames.split(&mut frame, MAX_FRAME).expect("Skylark's clients accept the response");
+    let ids = frames.get(0, &frame).and_then(|response| response.field("msgId")).expect("the response has IDs");
+    assert_eq!(ids.split(|byte| *byte == b',').count(), 1 << 16, "Java's autoBatch counts the IDs");
     let pulled = world.expect_pull(Request::Pull(PullMessage { max: 1, ..pull("T", 19_999) }));
     let (record, _) = Record::parse(pulled.slices[0].as_ref()).expect("the record is valid");
     for (name, value) in [("CLUSTER", "DefaultCluster"), ("MSG_REGION", "DefaultRegion"), ("TRACE_ON", "true")] {

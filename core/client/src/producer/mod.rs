@@ -10,6 +10,7 @@
 //! `SERVICE_NOT_AVAILABLE` (disk full, shutting down, or no longer the master) means that nothing was stored. So
 //! does a refusal by a rate quota, after which a client with tokens waits for the time that the broker names.
 
+mod batch;
 mod complete;
 pub mod lane;
 mod order;
@@ -21,9 +22,8 @@ use core::net::{IpAddr, Ipv4Addr};
 
 use skylark_core::ids::RequestId;
 use skylark_core::prelude::*;
-use skylark_core::record::properties::LITE_TOPIC;
 use skylark_core::record::unique_key::UniqueKeys;
-use skylark_core::record::{batch, java_hash, sys_flag};
+use skylark_core::record::{java_hash, sys_flag};
 use skylark_core::time::{Instant, Now, Unix};
 use skylark_core::wire::body::placement::{MAX_KEY_ROUTE_AGE_MS, dedup_broker};
 use skylark_core::wire::reply::Dedup;
@@ -32,9 +32,7 @@ use skylark_core::wire::request::{Attempt, Request, SendMessage};
 use super::config::{ClientConfig, SendOptions};
 use super::connections::Urgency;
 use super::error::{ClientError, ErrorKind};
-use super::message::{
-    self, DEDUP, DELAY, MessageQueue, OutgoingMessage, REPLY, RETRY_PREFIX, WAIT, check_group, check_message,
-};
+use super::message::{self, DEDUP, MessageQueue, OutgoingMessage, REPLY, check_group, check_message};
 use super::request_reply::REPLY_TO_CLIENT;
 use super::route_table::{CachedRoute, DEFAULT_QUEUES, DEFAULT_TOPIC};
 use super::timers::Timer;
@@ -75,6 +73,8 @@ struct PendingSend {
     /// The unique ID of each message.
     keys: Vec<String>,
     batch: bool,
+    /// Whether Apache's broker would acknowledge the send and ignore a part of it.
+    needs_skylark: bool,
     is_reply: bool,
     /// Whether the broker may call this client back, with a reply or a transaction check. The broker finds the client
     /// by its heartbeat, which must therefore precede the message.
@@ -143,6 +143,8 @@ pub(super) struct Producers {
     faulty: FaultyBrokers,
     /// Whether each broker has checked the order of the last send that asked for it.
     ordering_brokers: VecMap<Arc<str>, bool>,
+    /// The brokers that are known to be Skylark's.
+    skylark_brokers: VecSet<Arc<str>>,
     /// `false` if no send waits for its turn.
     may_have_waiters: bool,
 }
@@ -159,6 +161,7 @@ impl PendingSend {
             properties,
             keys: Vec::new(),
             batch: false,
+            needs_skylark: false,
             is_reply: false,
             expects_callback: false,
             flag: 0,
@@ -236,6 +239,7 @@ impl Producers {
             throttled_until: Instant(0),
             faulty: FaultyBrokers::default(),
             ordering_brokers: VecMap::new(),
+            skylark_brokers: VecSet::default(),
             may_have_waiters: false,
         }
     }
@@ -335,80 +339,6 @@ impl Client {
         send.body = message.body;
         send.keys.push(key);
         Ok(send)
-    }
-
-    /// Starts sending several messages of one topic in one request. The broker stores all of them or none.
-    ///
-    /// # Errors
-    /// As for [`Self::send`]. Also fails if the messages differ in topic, `WAIT`, sharding key or lite topic, are
-    /// delayed, compressed or addressed to a retry topic, or together exceed `max_message_size`.
-    pub fn send_batch(
-        &mut self,
-        now: Now,
-        group: &str,
-        messages: &[OutgoingMessage],
-        options: &SendOptions,
-    ) -> Result<SendId, ClientError> {
-        let Some(first) = messages.first() else {
-            return Err(ClientError::usage("the batch is empty; add at least one message"));
-        };
-        let topic = first.topic.clone();
-        let wait = first.properties.get(WAIT).cloned();
-        let hash = sharding_hash(first);
-        if topic.starts_with(RETRY_PREFIX) {
-            return Err(ClientError::usage("cannot send a batch to a retry topic; send the messages separately"));
-        }
-        let lite = first.properties.get(LITE_TOPIC);
-        let mut body = Vec::new();
-        let mut keys = Vec::with_capacity(messages.len());
-        for message in messages {
-            check_message(message, self.config.max_message_size)?;
-            if message.sys_flag() != 0 || [REPLY, DEDUP].iter().any(|name| message.properties.contains_key(*name)) {
-                return Err(ClientError::usage(
-                    "a batch cannot contain a compressed, transactional or reply message, or one with a deduplication key; send it separately",
-                ));
-            }
-        }
-        for message in messages {
-            if message.topic != topic || message.properties.get(WAIT) != wait.as_ref() {
-                return Err(ClientError::usage(
-                    "all messages in a batch must have the same topic and the same WAIT (waitStoreMsgOK) property; send messages that differ in separate batches",
-                ));
-            }
-            if sharding_hash(message) != hash || message.properties.get(LITE_TOPIC) != lite {
-                return Err(ClientError::usage(
-                    "all messages in a batch must have the same sharding key and lite topic; send one batch for each",
-                ));
-            }
-            if message.properties.keys().any(|name| name == DELAY || name.starts_with("TIMER_")) {
-                return Err(ClientError::usage("a batch cannot contain a delayed message; send it separately"));
-            }
-            let key = self.producers.keys.next(now);
-            let properties = message::property_string(message, &key)?;
-            let entry = batch::BatchEntry { flag: message.flag, body: &message.body, properties: &properties };
-            batch::write(&entry, &mut body);
-            if body.len() > self.config.max_message_size {
-                let max = self.config.max_message_size;
-                let reason = format!("the batch exceeds {max} bytes; send fewer messages per batch");
-                return Err(ClientError::new(ErrorKind::BatchTooLarge, reason));
-            }
-            keys.push(key);
-        }
-        let mut outer = OutgoingMessage::new(topic.as_str(), "-");
-        if let Some(wait) = wait {
-            outer.properties.insert(WAIT.to_string(), wait);
-        }
-        if let Some(name) = lite {
-            outer = outer.lite(name);
-        }
-        let properties = message::property_string(&outer, &self.producers.keys.next(now))?;
-        let mut send = PendingSend::new(now, &self.config, self.producers.group(group), Arc::from(topic), properties);
-        send.body = body;
-        send.keys = keys;
-        send.hash = hash;
-        send.batch = true;
-        send.lite = LiteTarget::of(first);
-        self.start_send(now, send, options)
     }
 
     /// Cancels a send, so that no event follows. A request that was already sent may still be stored.
@@ -615,6 +545,10 @@ impl Client {
         let (Some(queue), Some(address)) = (queue, address) else { return self.wait_for_route(now, id) };
         if is_select {
             return self.finish_select(id, queue);
+        }
+        if send.needs_skylark && !self.producers.skylark_brokers.contains(&queue.broker) {
+            let address = address.to_string();
+            return self.identify_broker(now, id, queue, &address);
         }
         let registered_address;
         let (send, address) = if send.expects_callback && self.heartbeats.is_outdated(address) {

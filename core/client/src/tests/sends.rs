@@ -518,6 +518,19 @@ fn batch_is_one_request_with_result_per_message() {
 }
 
 #[test]
+fn apache_gets_no_batch_with_a_lite_topic_or_a_priority() {
+    let mut world = World::new(&["a"]).topic("T", 1);
+    let plain = || OutgoingMessage::new("T", "x");
+    for message in [plain().lite("ann"), plain().priority(3)] {
+        let now = world.time();
+        let id = world.client.send_batch(now, "p", &[message], &SendOptions::default()).unwrap();
+        world.run();
+        assert!(world.sent(id).unwrap_err().message.ends_with("send the messages separately"));
+    }
+    assert_eq!(world.count("send T/0"), 0);
+}
+
+#[test]
 fn invalid_messages_are_rejected_before_sending() {
     let mut world = World::new(&["a"]).topic("T", 1);
     let now = world.time();

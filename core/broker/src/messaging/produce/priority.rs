@@ -23,7 +23,7 @@ pub(super) fn priority_queue(send: &SendMessage<'_>, levels: u32) -> Result<Opti
         let level = level(entry.properties, levels, send.is_any_queue)?;
         if *common.get_or_insert(level) != level {
             return Err(illegal(
-                "the messages of the batch have different priorities, but a batch is stored in one queue; send one batch for each priority",
+                "the messages of the batch have different priorities, but a batch is stored in one queue; send one batch for each priority, and turn off autoBatch in Apache's Java producer",
             ));
         }
     }
