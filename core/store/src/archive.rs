@@ -326,7 +326,11 @@ impl Reader {
         let Some((version, rest)) = rest.split_first_chunk() else { return Ok(None) };
         let version = u32::from_be_bytes(*version);
         if version > LIGHT_VERSION + CLUSTER_VERSIONS + KEPT_VERSIONS {
-            return Err(ArchiveError::UnsupportedVersion(version));
+            return Err(if version < 256 {
+                ArchiveError::UnsupportedVersion(version)
+            } else {
+                ArchiveError::Corrupt(12)
+            });
         }
         let word = |index: usize| rest.get(index * 8..)?.first_chunk().map(|b| u64::from_be_bytes(*b));
         let (Some(segment), Some(first), Some(end)) = (word(0), word(1), word(2)) else { return Ok(None) };
@@ -639,5 +643,7 @@ mod tests {
         let mut file = file(&sections());
         file[11] = 9;
         assert_eq!(read(&file, 4096), Err(ArchiveError::UnsupportedVersion(9)));
+        file[9] ^= 4;
+        assert_eq!(read(&file, 4096), Err(ArchiveError::Corrupt(12)));
     }
 }

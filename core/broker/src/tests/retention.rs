@@ -206,6 +206,22 @@ fn full_memory_store_deletes_oldest_segments_instead_of_refusing() {
 }
 
 #[test]
+fn a_failed_preallocation_updates_the_reported_disk_usage() {
+    let mut world = World::plain();
+    world.hold = |request| matches!(request, StoreRequest::Preallocate { .. } | StoreRequest::MeasureUsage { .. });
+    world.broker.measure_disk_usage();
+    world.drain();
+    world.complete_measurement(1, 20);
+    world.broker.store_mut().set_capacity(0);
+    world.advance(1);
+    let request = world.held.pop().expect("a preallocation");
+    world.broker.handle_store_completion(world.now, request.fail_with(StoreError::Full));
+    world.drain();
+    let Some(Reply::Body(info)) = world.request(Request::BrokerInfo) else { panic!("expected runtime info") };
+    assert!(alloc::string::String::from_utf8_lossy(&info).contains("\"commitLogDiskRatio\":\"1.00\""));
+}
+
+#[test]
 fn forced_deletion_is_rate_limited_while_storage_stays_full() {
     // DUR-8, STO-1: the broker force-deletes segments, but the disk stays full. The broker must then refuse sends, and
     // must delete further segments only at Apache RocketMQ's normal cleanup interval.

@@ -386,7 +386,13 @@ fn lengths_are_validated_before_payload_arrives() {
     assert!(matches!(split(&[0, 0, 0, 3]), Err(WireError::Malformed { .. })), "shorter than its header length");
     assert!(matches!(split(&[0, 0, 1, 0, 2, 0, 0, 9]), Err(WireError::Malformed { .. })), "unknown serialization");
     assert!(matches!(split(&[0, 0, 0, 9, 0, 0, 0, 6]), Err(WireError::Malformed { .. })), "header beyond the frame");
-    assert!(matches!(split(&[0, 255, 0, 0, 0, 4, 0, 1]), Err(WireError::TooLong { item: "header", .. })));
+    assert!(matches!(split(&[0, 255, 0, 0, 0, 64, 0, 1]), Err(WireError::TooLong { item: "header", .. })));
+    for (flag, is_accepted) in [(0, false), (1, true)] {
+        let header = format!(r#"{{"code":0,"flag":{flag},"opaque":1,"remark":"{}"}}"#, "x".repeat(256 << 10));
+        let len = header.len() as u32;
+        let frame = [&(len + 4).to_be_bytes(), &len.to_be_bytes(), header.as_bytes()].concat();
+        assert_eq!(split(&frame).is_ok(), is_accepted, "only a response may have a header above 256 KiB");
+    }
     assert!(matches!(split(b"\x16\x03\x01\x02\x00\x01"), Err(WireError::TooLong { .. })), "TLS is not a frame");
 }
 

@@ -143,8 +143,10 @@ impl<S: Store> Broker<S> {
         }
         // Apache's tools parse these values as numbers, so unknown values are omitted.
         let [log, queues] = self.log.disk_space();
+        // The last measurement can be a minute old.
+        let is_full = self.log.is_out_of_space() && self.log.store().shortage().is_none();
         for (key, space) in [("commitLogDiskRatio", log), ("consumeQueueDiskRatio", queues)] {
-            if let Some(used) = space.map(DiskSpace::used_percent) {
+            if let Some(used) = space.map(|space| if is_full { 100 } else { space.used_percent() }) {
                 add(key, format!("{}.{:02}", used / 100, used % 100));
             }
         }
