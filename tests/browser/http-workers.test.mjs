@@ -117,7 +117,7 @@ async function expireSegments() {
 
 test("an old group continues at its offsets on both brokers", async (t) => {
   const [client, bodies] = [connect(t, door), []];
-  for (let jobs; jobs?.length !== 0; ) {
+  for (let jobs; jobs?.length !== 0;) {
     jobs = await receive(client, "orders", { group: "billing", max: 32, waitMs: bodies.length < 800 ? 20_000 : 0 });
     await Promise.all(jobs.map((job) => job.ack()));
     bodies.push(...jobs.map(({ body }) => body));

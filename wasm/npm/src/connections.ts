@@ -166,7 +166,7 @@ class Connection {
   }
 
   #read(data: Uint8Array): void {
-    for (let at = 0; at < data.length && !this.#isClosed; ) {
+    for (let at = 0; at < data.length && !this.#isClosed;) {
       const part = data.subarray(at, at + this.#frame.length - this.#filled);
       this.#frame.set(part, this.#filled);
       this.#filled += part.length;

@@ -73,7 +73,7 @@ export async function runSampleTraffic(client: Client, operator: Operator, signa
     return consumer;
   });
   try {
-    for (const end = Date.now() + DURATION_MS; Date.now() < end && !signal.aborted; ) {
+    for (const end = Date.now() + DURATION_MS; Date.now() < end && !signal.aborted;) {
       const wave = Math.sin(Date.now() / 14_000) + Math.sin(Date.now() / 5_300) / 2;
       await Promise.all([send(Math.round(3.5 + wave)), pause(TICK_MS)]);
     }

@@ -130,7 +130,7 @@ export function createSession(): Session {
   }
 
   async function run(which: Choice, signal: AbortSignal): Promise<void> {
-    for (let delay = FIRST_DELAY_MS; ; ) {
+    for (let delay = FIRST_DELAY_MS; ;) {
       const opened = await (which === "tab" ? openTab(signal) : openServer(signal)).catch(describe);
       const isOpen = typeof opened === "object" && "admin" in opened;
       if (isOpen) delay = FIRST_DELAY_MS;

@@ -160,7 +160,7 @@ export class OutboxLanes {
   /** Selects a queue and opens its broker's lane. Resolves to `undefined` if the broker offers no lane. */
   async #selectTarget(attempt: Attempt): Promise<{ queue: QueueRef; session: Session } | undefined> {
     const tried = new Set<string>();
-    for (let queue = await this.#transport.select(attempt); ; ) {
+    for (let queue = await this.#transport.select(attempt); ;) {
       try {
         const refusal = this.#refusals.get(`${queue.broker} ${resourceOf(attempt.record)}`);
         if (refusal !== undefined && performance.now() < refusal.until) throw refusal.error;
@@ -292,7 +292,7 @@ export class OutboxLanes {
     const session = await this.#session(attempt, pin.broker);
     if (session === undefined) return undefined;
     const messageId = messageIdOf(session.outboxId, id, attempt.record);
-    for (let index = Math.max(from, session.start); index < Math.min(to, session.end); ) {
+    for (let index = Math.max(from, session.start); index < Math.min(to, session.end);) {
       const page = Math.floor(index / PAGE_ENTRIES);
       const entries = session.pages.get(page) ?? this.#readPage(attempt, session, page);
       session.pages.set(page, entries);
@@ -307,7 +307,7 @@ export class OutboxLanes {
     const entries: LaneEntry[] = [];
     const end = Math.min((page + 1) * PAGE_ENTRIES, session.end);
     try {
-      for (let index = Math.max(page * PAGE_ENTRIES, session.start); index < end; ) {
+      for (let index = Math.max(page * PAGE_ENTRIES, session.start); index < end;) {
         const part = await this.#transport.read(
           attempt,
           session.broker,

@@ -128,7 +128,7 @@ function parseDuration(value: number | string): number {
 
 async function readDeadLetters(operator: Operator, group: string): Promise<DeadLetter[]> {
   const messages: DeadLetter[] = [];
-  for (let cursor: string | null | undefined; cursor !== null; ) {
+  for (let cursor: string | null | undefined; cursor !== null;) {
     const page = await operator.listDeadLetters(group, { cursor, limit: 1000 });
     messages.push(...page.messages);
     cursor = page.older;

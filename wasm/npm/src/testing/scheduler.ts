@@ -107,7 +107,7 @@ export class Scheduler {
   async #settle(timeout: number): Promise<boolean> {
     const deadline = this.#real.now() + timeout;
     let hasReceived = false;
-    for (let isFlushed = false; ; ) {
+    for (let isFlushed = false; ;) {
       this.checkOpen();
       if (this.#step()) {
         isFlushed = false;
