@@ -292,6 +292,7 @@ impl Cluster {
         let mut positions = Vec::new();
         let mut first_offset = None;
         if send.batch {
+            assert!(!send.properties.contains("UNIQ_KEY"), "Apache 5.3.3 would give every message this ID");
             for entry in skylark_core::record::batch::entries(send.body) {
                 let entry = entry.unwrap();
                 let offset = self.store(&key, entry.properties, entry.body, 0);
