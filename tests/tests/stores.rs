@@ -175,12 +175,12 @@ fn export_from_newer_version_is_refused() {
     let tmp = TempDir::new();
     let file = exported(EXPORT, &tmp);
     let mut bytes = fs::read(&file).expect("the file");
-    bytes[8..12].copy_from_slice(&1000_u32.to_be_bytes());
+    bytes[8..12].copy_from_slice(&100_u32.to_be_bytes());
     fs::write(&file, &bytes).expect("the changed file");
     let output = run(Command::new(binary()).args(["store", "import", "--dir"]).arg(tmp.join("store")).arg(&file));
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{stderr}");
-    let expected = [&*file.display().to_string(), "newer Skylark version", "format 1000"];
+    let expected = [&*file.display().to_string(), "newer Skylark version", "format 100"];
     assert!(expected.iter().all(|part| stderr.contains(part)), "{stderr}");
     assert!(!tmp.join("store").exists(), "the failed import created a store");
     assert!(fs::read(&file).is_ok_and(|now| now == bytes), "the file was changed");
