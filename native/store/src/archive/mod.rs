@@ -40,7 +40,7 @@ pub const FLUSH_BYTES: u64 = 16 << 20;
 /// A scan removes each range of this size from the page cache again, unless it was cached. It exceeds the kernel's readahead.
 const CACHE_WINDOW: u64 = 32 << 20;
 
-/// An error from [`export`] or [`import`].
+/// An error from [`export`] or [`import()`].
 #[derive(Debug)]
 pub enum TransferError {
     /// The store cannot be opened or read.

@@ -201,6 +201,7 @@ impl<F: FileSystem> Segments<F> {
     }
 
     /// Returns whether the page cache has all of a range within one segment.
+    #[cfg(unix)]
     pub fn is_cached(&self, at: LogPos, len: u64) -> bool {
         self.segment(at)
             .zip(self.file_range(at, len))
@@ -208,6 +209,7 @@ impl<F: FileSystem> Segments<F> {
     }
 
     /// Lets a range leave the page cache, so that a bulk transfer does not displace what consumers read.
+    #[cfg(unix)]
     pub fn evict(&self, range: Range<LogPos>) {
         let indexes = range.start.0 / self.size..range.end.0.div_ceil(self.size);
         for (index, segment) in unpoison(self.files.read()).range(indexes) {
