@@ -24,9 +24,9 @@ pub const FILLER_LEN: u64 = 8;
 /// write.
 const MAX_BATCH_BYTES: usize = 1 << 20;
 /// Maximum number of batch buffers to keep for reuse.
-const MAX_SPARES: usize = 4;
+const MAX_SPARES: usize = 2;
 /// Maximum capacity of a buffer that is kept for reuse, in bytes.
-const MAX_SPARE_BYTES: usize = 256 << 10;
+const MAX_SPARE_BYTES: usize = MAX_BATCH_BYTES;
 
 /// A batch of encoded records, and the log position at which to write it.
 #[derive(Debug)]

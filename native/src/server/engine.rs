@@ -596,6 +596,9 @@ impl<M: ServerMachine> Engine<M> {
                 };
                 request
             };
+            if matches!(request, StoreRequest::Flush) {
+                self.lock().machine.handle_flush_started();
+            }
             let completion = self.execute(request);
             self.report_completion(completion);
         }

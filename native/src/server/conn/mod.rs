@@ -54,6 +54,9 @@ const MAX_IN_FLIGHT: usize = 16_384;
 /// Maximum number of extra socket reads before a pending log flush starts. After a batch of acks, a pipelining producer
 /// often sends its next messages in several socket writes. The extra reads let one flush cover all those messages.
 const MAX_PREFLUSH_READS: u8 = 4;
+/// A pending log flush moves to the background once the connection has submitted this many more bytes, so that it overlaps
+/// with the next writes. Below that, the handover costs more than the overlap saves.
+const MAX_PREFLUSH_BYTES: usize = 1 << 20;
 /// A connection is closed if no bytes are read or written for this long.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 /// A connection shrinks its buffers after being idle for this long.
@@ -115,6 +118,8 @@ pub(crate) struct Connection<M: ServerMachine> {
     /// Number of extra socket reads that this connection has made while postponing `flush`. Reading more requests first
     /// lets one log flush cover all of them.
     preflush_reads: u8,
+    /// The size of the frames that this connection has submitted while postponing `flush`.
+    preflush_bytes: usize,
     sleep: Pin<Box<Sleep>>,
     last_io_at: Instant,
     /// The time at which a partly received frame started to arrive. Tracked only until the connection has sent a valid
@@ -166,6 +171,7 @@ impl<M: ServerMachine> Connection<M> {
             last_iteration: 0,
             flush: None,
             preflush_reads: 0,
+            preflush_bytes: 0,
             sleep: Box::pin(tokio::time::sleep_until(now + IDLE_TIMEOUT)),
             last_io_at: now,
             frame_started_at: None,
@@ -489,6 +495,12 @@ impl<M: ServerMachine> Connection<M> {
             false
         });
         self.flush = self.flush.take().or(effects.flush);
+        self.preflush_bytes = if self.flush.is_some() { self.preflush_bytes + self.frames.bytes } else { 0 };
+        if let Some(flush) = self.flush.take_if(|_| self.preflush_bytes >= MAX_PREFLUSH_BYTES) {
+            self.preflush_reads = 0;
+            self.preflush_bytes = 0;
+            self.engine.enqueue_flush(flush);
+        }
         self.drain_deferred = effects.drain_deferred;
         self.outbound.append(&mut direct);
         if self.frames.next == self.frames.count {
@@ -514,6 +526,7 @@ impl<M: ServerMachine> Connection<M> {
     /// Runs the pending log flush and encodes the responses that were waiting for it.
     fn run_flush(&mut self) -> Result<(), CloseReason> {
         self.preflush_reads = 0;
+        self.preflush_bytes = 0;
         let Some(flush) = self.flush.take() else { return Ok(()) };
         let effects = self.engine.flush(self.conn, &mut self.outbound, flush);
         self.flush = effects.flush;

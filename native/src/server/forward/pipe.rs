@@ -10,7 +10,7 @@ use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf as _, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 use skylark_tools::net::CLOSE_TIMEOUT;
 use skylark_tools::net::ws::{self, CloseCode, WebSocket};
 use tokio::io::{AsyncRead as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf};
@@ -64,6 +64,15 @@ impl Pipe {
                 self.output.extend_from_slice(&ws::message_header(chunk.len()));
             }
             self.output.extend_from_slice(chunk);
+        }
+    }
+
+    /// Like [`Self::send`], but avoids a copy if it can.
+    fn send_owned(&mut self, bytes: Vec<u8>) {
+        if self.websocket.is_none() && self.output.is_empty() {
+            self.output = Bytes::from(bytes).into();
+        } else {
+            self.send(&bytes);
         }
     }
 
@@ -162,8 +171,8 @@ pub(super) async fn tunnel(
             if !server.input.is_empty() {
                 reservation.mark_established();
             }
-            server.send(&std::mem::take(&mut client.input));
-            client.send(&std::mem::take(&mut server.input));
+            server.send_owned(std::mem::take(&mut client.input));
+            client.send_owned(std::mem::take(&mut server.input));
             client.write(cx).and(server.write(cx))?;
             if !reservation.resize(client.heap_size() + server.heap_size()) {
                 return Poll::Ready(Err(io::ErrorKind::OutOfMemory.into()));

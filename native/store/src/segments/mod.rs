@@ -41,6 +41,9 @@ const PREFETCH: u64 = 4 << 20;
 /// Minimum size of a write that triggers a prefetch, in bytes. Prefetching makes the kernel cache the file in large
 /// folios (groups of pages), and small writes into large folios are slow.
 const LARGE_WRITE: usize = 8 << 10;
+/// The average size of a flush above which preallocation writes no zeros, in bytes. Such a flush hardly notices a journal
+/// commit, and the zeros would take half of the disk's bandwidth.
+const LARGE_FLUSH: u64 = 192 << 10;
 /// Size of a sequential read, in bytes.
 const READ_SIZE: usize = 1 << 20;
 /// Maximum size in bytes of a record that is loaded by position alone, without a known length.
@@ -69,6 +72,9 @@ pub struct Segments<F: FileSystem> {
     /// Whether preallocation writes zeros. Without this, the file system marks the allocated blocks as unwritten, so
     /// flushing the first write to them also needs a journal commit, which costs more than the data itself.
     zero_fill: bool,
+    /// The bytes written since the last flush, and their moving average at the recent flushes.
+    unflushed_bytes: AtomicU64,
+    bytes_per_flush: AtomicU64,
     /// The log position up to which disk blocks are preallocated. Starts at the end of the recovered log.
     allocated: AtomicU64,
     /// A position after which the log has no long padding. Preallocations grow with the distance from it.
@@ -107,6 +113,8 @@ impl<F: FileSystem> Segments<F> {
             size,
             zero_fill,
             files: RwLock::new(segments),
+            unflushed_bytes: AtomicU64::new(0),
+            bytes_per_flush: AtomicU64::new(0),
             allocated: AtomicU64::new(0),
             dense_from: AtomicU64::new(0),
             full: AtomicBool::new(false),
@@ -355,7 +363,11 @@ impl<F: FileSystem> Segments<F> {
 
     /// Preallocates disk blocks at least up to log position `end`, and leaves `keep_free` bytes of the disk.
     pub fn preallocate(&self, end: LogPos, keep_free: u64) -> io::Result<()> {
-        self.allocate(end, self.zero_fill, keep_free)
+        self.allocate(end, self.zero_fill && !self.has_large_flushes(), keep_free)
+    }
+
+    fn has_large_flushes(&self) -> bool {
+        self.bytes_per_flush.load(Ordering::Relaxed) >= LARGE_FLUSH
     }
 
     /// Like [`Segments::preallocate`], but skips zero-filling to keep startup fast.
@@ -385,7 +397,8 @@ impl<F: FileSystem> Segments<F> {
             let step = |size: u64| ((start / size + 1) * size).min(self.size) - start;
             let short = step(SMALL_STEP);
             let long = if self.zero_fill {
-                short
+                // A small step also bounds the space that small flushes later find without zeros.
+                if !zero_fill && self.has_large_flushes() { step(ALLOC_STEP) } else { short }
             } else {
                 let spare = self.fs.space(&self.dir).map_or(0, |space| space.free / 8);
                 let dense = from.saturating_sub(self.first().0.max(self.dense_from.load(Ordering::Acquire)));
@@ -478,6 +491,7 @@ impl<F: FileSystem> Segments<F> {
         drop(write_end);
         bytes.truncate(len);
         segment.dirty.store(true, Ordering::Release);
+        self.unflushed_bytes.fetch_add(len as u64, Ordering::Relaxed);
         // Ask the kernel to cache the part of the file that later writes will reach. This is unnecessary if `zero_fill`
         // is set, because preallocation then wrote zeros to those pages, which cached them.
         if !self.zero_fill && len >= LARGE_WRITE && range.start / PREFETCH != range.end / PREFETCH {
@@ -493,6 +507,9 @@ impl<F: FileSystem> Segments<F> {
     /// Makes durable all writes that completed before this call.
     pub fn flush(&self) -> io::Result<()> {
         let _flushing = unpoison(self.flushing.lock());
+        let bytes = self.unflushed_bytes.swap(0, Ordering::Relaxed);
+        let average = self.bytes_per_flush.load(Ordering::Relaxed);
+        self.bytes_per_flush.store(average - average / 16 + bytes / 16, Ordering::Relaxed);
         let dirty: Vec<_> = {
             let segments = unpoison(self.files.read());
             segments.values().filter(|s| s.dirty.swap(false, Ordering::AcqRel)).cloned().collect()

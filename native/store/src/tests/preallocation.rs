@@ -201,6 +201,25 @@ fn zero_fill_does_not_change_log_content() {
     assert!(more[0] > first[2] && matches!(store.log.read(more[1], 1000), ReadResult::Ready(_)));
 }
 
+#[test]
+fn zeros_are_written_only_while_flushes_are_small() {
+    const MIB: u64 = 1 << 20;
+    let dir = TempDir::new();
+    let log = segments::Segments::open(Faulty::default(), dir.0.clone(), 64 * MIB, &[], true).expect("the log opens");
+    let mut end = LogPos(0);
+    let mut step_after = |bytes: usize, allocated: u64| {
+        for _ in 0..40 {
+            log.write(end, &mut vec![1; bytes], end).and_then(|()| log.flush()).expect("write and flush");
+            end = end.plus(bytes as u64);
+        }
+        log.preallocate(LogPos(allocated + 1), 0).expect("preallocate");
+        (1..64).take_while(|mib| log.capacity(LogPos(allocated + mib * MIB)) == Capacity::Ready).count()
+    };
+    log.preallocate_first(LogPos(16 * MIB)).expect("preallocate");
+    // Zeros are written in steps of 1 MiB.
+    assert_eq!((step_after(256 << 10, 16 * MIB), step_after(1024, 32 * MIB)), (16, 1));
+}
+
 /// A broker on a file store, with the responses that it has sent.
 pub(super) struct Harness {
     pub(super) store: OpenedStore<Faulty>,

@@ -9,6 +9,8 @@ use skylark_store::{Capacity, Store, StoreError, StoreRequest};
 
 /// Minimum space preallocated after the log end, in bytes.
 pub(super) const MIN_AHEAD_BYTES: u64 = 8 << 20;
+/// The log also has space for this long at its recent rate, in ms. A preallocation can take half as long.
+const LEAD_MS: u64 = 500;
 /// Delay before a failed preallocation is retried, in ms.
 const RETRY_MS: u64 = 1000;
 
@@ -34,11 +36,15 @@ pub struct Preallocator {
     /// preallocated space.
     ahead: u64,
     retry_at: Option<Instant>,
+    /// The start of the current measurement of the rate, and the end of the log at that time.
+    sample: Option<(Instant, LogPos)>,
+    /// The number of bytes by which the log grows in [`LEAD_MS`].
+    lead: u64,
 }
 
 impl Default for Preallocator {
     fn default() -> Self {
-        Self { in_flight: None, ahead: MIN_AHEAD_BYTES, retry_at: None }
+        Self { in_flight: None, ahead: MIN_AHEAD_BYTES, retry_at: None, sample: None, lead: 0 }
     }
 }
 
@@ -107,13 +113,25 @@ impl<S: Store, A> Log<S, A> {
         end.plus(self.preallocator.ahead.max(proportional.min(self.segment_size() / 8)))
     }
 
+    /// Returns the position that the log reaches in [`LEAD_MS`], but at most one segment ahead.
+    fn expected_end(&mut self, now: Instant) -> LogPos {
+        let end = self.end();
+        let (since, from) = *self.preallocator.sample.get_or_insert((now, end));
+        if let elapsed @ 100.. = now.ms_since(since) {
+            let added = end.0.saturating_sub(from.max(self.padding.end).0);
+            self.preallocator.lead = (added.saturating_mul(LEAD_MS) / elapsed).min(self.segment_size());
+            self.preallocator.sample = Some((now, end));
+        }
+        end.plus(self.preallocator.lead)
+    }
+
     pub(super) fn poll_preallocate(&mut self, now: Instant, config: &BrokerConfig) -> Option<StoreRequest> {
         let due = self.preallocator.retry_at.is_none_or(|at| at <= now) && !self.retention.blocks_preallocation();
         if self.failed || self.preallocator.in_flight.is_some() || !due {
             return None;
         }
         self.preallocator.retry_at = None;
-        let target = self.preallocation_target(config);
+        let target = self.preallocation_target(config).max(self.expected_end(now));
         match self.store.capacity(target) {
             Capacity::Ready => {
                 self.on_space_available();
