@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::task::Waker;
 use std::vec::Drain;
 
 use skylark_core::ids::{ConnAddrs, ConnId, LinkId};
@@ -49,6 +50,13 @@ impl Connections {
         if let Some((_, queue)) = self.open.get(&conn).filter(|_| !frame.is_empty()) {
             // This fails only if the connection has just closed. The connection's reader task reports the close.
             let _ = queue.send(frame);
+        }
+    }
+
+    /// Makes a connection's writer task close the open combined request as soon as it can write.
+    pub(crate) fn wake_writer(&self, conn: ConnId) {
+        if let Some((_, queue)) = self.open.get(&conn) {
+            let _ = queue.send(Vec::new());
         }
     }
 
@@ -107,18 +115,19 @@ where
     shared.with(|state, now| state.machine.handle_linked(now, link, conn, addrs));
     let on_drain = || shared.with(|state, now| state.machine.handle_transfer(now, conn));
     // A lone send is written at once.
-    let expects_more = || shared.inspect(|state| state.sends.len() > 1);
+    let expects_more = || shared.inspect(|state| state.sends.in_flight() > 1);
+    let on_ready = || shared.with(|state, now| state.machine.close_requests(now));
     let recycle = |written: Drain<'_, Vec<u8>>| {
         shared.inspect(|state| written.for_each(|frame| state.machine.recycle_frame(frame)));
     };
-    write_all(write, frames, on_drain, expects_more, recycle).await;
+    write_all(write, frames, on_drain, expects_more, on_ready, recycle).await;
     // The connection is closed, so stop the reader task if it is still running.
     reader.abort();
 }
 
 async fn read(shared: Arc<Shared>, conn: ConnId, socket: impl AsyncRead + Unpin) {
-    let on_read = |session: &Session, input: &[u8]| {
-        shared.with(|state, now| {
+    let on_read = |session: &Session, input: &[u8], sent: &mut Vec<Waker>| {
+        shared.with_wakers(sent, |state, now| {
             let refusals = deliver(&mut state.machine, now, conn, session, input);
             state.conns.send(conn, refusals);
         });

@@ -10,12 +10,11 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
 use std::time::Duration;
 
-use skylark_client_core::vec_map::DequeMap;
 use skylark_client_core::{
-    AdminId, AdminRequest, AdminResponse, Client, ClientConfig, ClientError, ConsumerId, Dedup, Event, Message,
-    MessageQueue, SendId, SendResult,
+    AdminId, AdminRequest, AdminResponse, Client, ClientConfig, ClientError, ConsumerId, Event, Message, MessageQueue,
 };
 use skylark_core::machine::{Machine, NoSlice};
 use skylark_core::output::Output;
@@ -29,13 +28,11 @@ use crate::cancellation::CancelReason;
 use crate::clock::Clock;
 use crate::connection::{Connections, dial};
 use crate::inbox::{Inbox, Item, Notice, covers};
+use crate::send_waiters::{Completion, SendWaiters};
 use crate::shutdown::{self, SendGate};
 use crate::tls::Connector;
 use crate::token::TokenProvider;
 
-/// The results of a send, and the recall handle of a timer message.
-pub(crate) type SendOutcome = Result<(Vec<SendResult>, (String, Option<Dedup>)), ClientError>;
-type SendWaiter = oneshot::Sender<SendOutcome>;
 /// Responds to a transaction check: `Some(true)` commits, `Some(false)` rolls back, and `None` means unknown.
 pub(crate) type CheckFn = Arc<dyn Fn(&Message) -> Option<bool> + Send + Sync>;
 /// Returns a member's queues, given all queues, the client IDs of all members, and the member's own client ID.
@@ -72,7 +69,7 @@ pub(crate) struct State {
     pub(crate) conns: Connections,
     /// Whether a shutdown has begun, so that no consumer may start.
     pub(crate) closing: bool,
-    pub(crate) sends: DequeMap<SendId, SendWaiter>,
+    pub(crate) sends: SendWaiters,
     pub(crate) admins: HashMap<AdminId, oneshot::Sender<AdminOutcome>>,
     pub(crate) inboxes: HashMap<ConsumerId, Inbox>,
     /// Request messages that are waiting for a reply, by correlation ID.
@@ -121,6 +118,7 @@ impl Handle {
         // copies of nacked messages.
         let max_sends = config.max_sends.saturating_add(INTERNAL_SENDS);
         let mut machine = Client::new(ClientConfig { max_sends, ..config }, seed(), clock.now())?;
+        machine.hold_requests();
         if tokens.is_some() {
             machine.use_tokens();
         }
@@ -128,7 +126,7 @@ impl Handle {
             machine,
             conns: Connections::new(),
             closing: false,
-            sends: DequeMap::default(),
+            sends: SendWaiters::default(),
             admins: HashMap::new(),
             inboxes: HashMap::new(),
             requests: HashMap::new(),
@@ -176,28 +174,34 @@ impl Shared {
 
     /// Runs `f` on the locked state, then processes all outputs and events that the state machine produces.
     pub(crate) fn with<R>(self: &Arc<Self>, f: impl FnOnce(&mut State, Now) -> R) -> R {
+        let mut sent = Vec::new();
+        let result = self.with_wakers(&mut sent, f);
+        sent.into_iter().for_each(Waker::wake);
+        result
+    }
+
+    /// Like [`Self::with`], but leaves the wakers of completed sends in `sent`. A woken task starts its next send at once,
+    /// so it must not find the lock taken.
+    pub(crate) fn with_wakers<R>(self: &Arc<Self>, sent: &mut Vec<Waker>, f: impl FnOnce(&mut State, Now) -> R) -> R {
         let mut state = self.lock();
         let result = f(&mut state, self.clock.now());
-        let mut sent = Vec::new();
         loop {
             if let Some(output) = state.machine.poll_output() {
                 self.handle_output(&mut state, output);
             } else if let Some(event) = state.machine.poll_event() {
                 // Handling an event may make the state machine request more I/O, so the loop polls it again.
-                self.handle_event(&mut state, event, &mut sent);
+                self.handle_event(&mut state, event, sent);
             } else {
                 break;
             }
+        }
+        while let Some(conn) = state.machine.poll_open_request() {
+            state.conns.wake_writer(conn);
         }
         let next = state.machine.poll_timeout();
         if next.is_some_and(|next| state.armed.is_none_or(|armed| next < armed)) {
             state.armed = next;
             self.timer_changed.notify_one();
-        }
-        // A woken task starts its next send at once, so it must not find the lock taken.
-        drop(state);
-        for (waiter, outcome) in sent {
-            let _ = waiter.send(outcome);
         }
         result
     }
@@ -226,13 +230,20 @@ impl Shared {
         }
     }
 
-    /// Handles an event, but leaves the result of a send in `sent`.
-    fn handle_event(self: &Arc<Self>, state: &mut State, event: Event, sent: &mut Vec<(SendWaiter, SendOutcome)>) {
+    /// Handles an event, but leaves the wakers of completed sends in `sent`.
+    fn handle_event(self: &Arc<Self>, state: &mut State, event: Event, sent: &mut Vec<Waker>) {
         // If the application has dropped the future that waits for a result, discard that result.
         match event {
             Event::Sent { id, result, recall_handle, dedup } => {
-                if let Some(waiter) = state.sends.remove(&id) {
-                    sent.push((waiter, result.map(|results| (results, (recall_handle, dedup)))));
+                let outcome = Box::new(result.map(|results| (results, (recall_handle, dedup))));
+                sent.extend(state.sends.complete(id, Completion::Other(outcome)));
+                self.send_gate.notify();
+            }
+            Event::Stored(receipts) => {
+                let receipts = Arc::new(receipts);
+                sent.reserve(receipts.ids().len());
+                for (index, id) in receipts.ids().enumerate() {
+                    sent.extend(state.sends.complete(id, Completion::Stored(receipts.clone(), index)));
                 }
                 self.send_gate.notify();
             }

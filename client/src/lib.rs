@@ -38,6 +38,7 @@ mod events;
 mod inbox;
 mod producer;
 mod run;
+mod send_waiters;
 mod shutdown;
 mod socket;
 mod stream;

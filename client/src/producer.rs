@@ -1,8 +1,9 @@
 //! The async producer API.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use skylark_client_core::{
@@ -16,7 +17,8 @@ use skylark_core::wire::codes::Code;
 use tokio::sync::{SemaphorePermit, oneshot};
 
 use crate::admin::Admin;
-use crate::driver::{Handle, SendOutcome, Shared, seed};
+use crate::driver::{Handle, Shared, seed};
+use crate::send_waiters::{Completion, SendOutcome};
 use crate::shutdown::AcceptedSend;
 
 /// Sends messages for one producer group. Clones share the same client.
@@ -30,25 +32,40 @@ pub struct Producer {
 struct PendingSend<'s> {
     shared: &'s Arc<Shared>,
     id: SendId,
-    outcome: oneshot::Receiver<SendOutcome>,
+    state: PollState,
     _permit: Option<SemaphorePermit<'s>>,
 }
 
-impl Future for PendingSend<'_> {
-    type Output = SendOutcome;
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PollState {
+    /// The send has registered the waker of its task, which the first poll therefore need not do.
+    Started,
+    Waiting,
+    Done,
+}
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<SendOutcome> {
-        Pin::new(&mut self.outcome).poll(cx).map(|outcome| outcome.unwrap_or_else(|_| Err(closed_error())))
+impl Future for PendingSend<'_> {
+    type Output = Completion;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Completion> {
+        if std::mem::replace(&mut self.state, PollState::Waiting) == PollState::Started {
+            return Poll::Pending;
+        }
+        let Some(completion) = self.shared.inspect(|state| state.sends.poll(self.id, cx.waker())) else {
+            return Poll::Pending;
+        };
+        self.state = PollState::Done;
+        Poll::Ready(completion)
     }
 }
 
 impl Drop for PendingSend<'_> {
     fn drop(&mut self) {
-        if self.outcome.is_terminated() {
+        if self.state == PollState::Done {
             return;
         }
         self.shared.with(|state, now| {
-            if state.sends.remove(&self.id).is_some() {
+            if state.sends.remove(self.id) {
                 state.machine.cancel(now, self.id);
                 self.shared.send_gate.notify();
             }
@@ -75,9 +92,12 @@ impl Producer {
         // sends in flight, the size of the future decides how many of them fit in the CPU's cache.
         let accepted = self.accept()?;
         let permit = self.permit().await;
+        let waker = current_waker().await;
         let start = |machine: &mut Client, now| machine.send(now, &self.group, message, &SendOptions::default());
-        let pending = self.start_send(accepted, permit, start)?;
-        pending.await?.0.pop().ok_or_else(closed_error)
+        match self.start_send(accepted, permit, waker, start)?.await {
+            Completion::Stored(receipts, index) => Ok(receipts.result(index)),
+            Completion::Other(outcome) => (*outcome)?.0.pop().ok_or_else(closed_error),
+        }
     }
 
     /// Like [`Self::send`], but with custom options.
@@ -312,30 +332,40 @@ impl Producer {
         accepted: AcceptedSend<'_>,
         start: impl FnOnce(&mut Client, Now) -> Result<SendId, ClientError>,
     ) -> SendOutcome {
-        self.start_send(accepted, self.permit().await, start)?.await
+        let permit = self.permit().await;
+        let pending = self.start_send(accepted, permit, current_waker().await, start)?;
+        match pending.await {
+            Completion::Stored(receipts, index) => Ok((vec![receipts.result(index)], (String::new(), None))),
+            Completion::Other(outcome) => *outcome,
+        }
     }
 
     /// Waits until fewer than `max_sends` sends are in flight. The semaphore is never closed.
     async fn permit(&self) -> Option<SemaphorePermit<'_>> {
-        self.handle.send_permits.acquire().await.ok()
+        // A loop of sends that fail at once must still yield.
+        tokio::task::coop::consume_budget().await;
+        let permits = &self.handle.send_permits;
+        // The wait is boxed to keep the future of a send small.
+        if let Ok(permit) = permits.try_acquire() { Some(permit) } else { Box::pin(permits.acquire()).await.ok() }
     }
 
+    /// Starts a send of the task that `waker` wakes. That task must await the result at once.
     fn start_send<'s>(
         &'s self,
         accepted: AcceptedSend<'_>,
         permit: Option<SemaphorePermit<'s>>,
+        waker: Waker,
         start: impl FnOnce(&mut Client, Now) -> Result<SendId, ClientError>,
     ) -> Result<PendingSend<'s>, ClientError> {
         let shared = &self.handle.shared;
-        let (waiter, outcome) = oneshot::channel();
         let id = shared.with(|state, now| {
             let id = start(&mut state.machine, now)?;
-            state.sends.insert(id, waiter);
+            state.sends.insert(id, waker);
             Ok::<_, ClientError>(id)
         })?;
         // From here on, a shutdown waits for the entry in `sends`, which is removed even if the future is not polled.
         drop(accepted);
-        Ok(PendingSend { shared, id, outcome, _permit: permit })
+        Ok(PendingSend { shared, id, state: PollState::Started, _permit: permit })
     }
 }
 
@@ -411,6 +441,11 @@ impl Drop for Transaction {
     fn drop(&mut self) {
         self.producer.handle.shared.inspect(|state| state.open_transactions.remove(&self.sent.message_id));
     }
+}
+
+/// Returns the waker of the calling task, without yielding.
+fn current_waker() -> impl Future<Output = Waker> {
+    poll_fn(|cx| Poll::Ready(cx.waker().clone()))
 }
 
 fn closed_error() -> ClientError {

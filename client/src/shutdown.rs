@@ -82,7 +82,7 @@ async fn finish_sends(shared: &Shared) {
     gate.is_closed.store(true, Ordering::SeqCst);
     loop {
         let changed = gate.changed.notified();
-        if gate.waiting.load(Ordering::SeqCst) == 0 && shared.inspect(|state| state.sends.is_empty()) {
+        if gate.waiting.load(Ordering::SeqCst) == 0 && shared.inspect(|state| state.sends.in_flight() == 0) {
             return;
         }
         changed.await;

@@ -2,9 +2,9 @@
 //! uses it too.
 
 use std::future::poll_fn;
-use std::io;
+use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::task::Poll;
+use std::task::{Poll, Waker};
 use std::vec::Drain;
 
 use skylark_core::ids::ConnId;
@@ -20,35 +20,35 @@ use tokio::sync::mpsc;
 const MAX_WRITE_FRAMES: usize = 64;
 /// Number of bytes reserved in the read buffer before each read.
 const READ_BYTES: usize = 16 << 10;
+/// Number of sends that complete before the writer runs. The broker can then store their successors while the rest complete.
+const WAKE_GROUP: usize = 512;
 
 /// Writes `frames` until their sender is dropped, then shuts the socket down. Calls `on_drain` when bytes that had to
 /// wait are accepted. If `expects_more` returns `true`, a write waits for the frames of the tasks that are ready to run.
-/// `on_written` can take the frames of each write.
+/// An empty frame makes it call `on_ready` before the next write, which can queue more frames. `on_written` can take the frames of each write.
 pub async fn write_all(
     mut socket: impl AsyncWrite + Unpin,
     mut frames: mpsc::UnboundedReceiver<Vec<u8>>,
     on_drain: impl Fn(),
     expects_more: impl Fn() -> bool,
+    on_ready: impl Fn(),
     on_written: impl Fn(Drain<'_, Vec<u8>>),
 ) {
     let mut batch = Vec::with_capacity(MAX_WRITE_FRAMES);
-    let mut bytes = Vec::new();
-    while frames.recv_many(&mut batch, MAX_WRITE_FRAMES).await > 0 {
+    while !batch.is_empty() || frames.recv_many(&mut batch, MAX_WRITE_FRAMES).await > 0 {
         if batch.len() < MAX_WRITE_FRAMES && expects_more() {
             // Tokio runs a woken task next, so without a yield each send of a ready task would get its own write.
             tokio::task::yield_now().await;
             batch.extend(std::iter::from_fn(|| frames.try_recv().ok()).take(MAX_WRITE_FRAMES - batch.len()));
         }
-        let written = if let [frame] = &batch[..] {
-            write_bytes(&mut socket, frame, &on_drain).await
-        } else {
-            bytes.clear();
-            for frame in &batch {
-                bytes.extend_from_slice(frame);
-            }
-            write_bytes(&mut socket, &bytes, &on_drain).await
-        };
+        if remove_empty(&mut batch) {
+            on_ready();
+            batch.extend(std::iter::from_fn(|| frames.try_recv().ok()).take(MAX_WRITE_FRAMES));
+        }
+        let is_ready_again = remove_empty(&mut batch);
+        let written = write_frames(&mut socket, &batch, &on_drain).await;
         on_written(batch.drain(..));
+        batch.extend(is_ready_again.then(Vec::new));
         if written.and(socket.flush().await).is_err() {
             // Discard the remaining frames. The reader task also sees the failure and reports the connection as closed.
             while frames.recv().await.is_some() {}
@@ -58,20 +58,31 @@ pub async fn write_all(
     let _ = socket.shutdown().await;
 }
 
-/// Writes all of `bytes`, and calls `on_drain` each time the socket accepts bytes that had to wait. A write that
+/// Removes the empty frames, and returns whether there were any.
+fn remove_empty(frames: &mut Vec<Vec<u8>>) -> bool {
+    frames.extract_if(.., |frame| frame.is_empty()).count() > 0
+}
+
+/// Writes all of `frames`, and calls `on_drain` each time the socket accepts bytes that had to wait. A write that
 /// succeeds at once is not progress, because the kernel also accepts bytes for a dead peer.
-async fn write_bytes(socket: &mut (impl AsyncWrite + Unpin), mut bytes: &[u8], on_drain: impl Fn()) -> io::Result<()> {
-    while !bytes.is_empty() {
+async fn write_frames(
+    socket: &mut (impl AsyncWrite + Unpin),
+    frames: &[Vec<u8>],
+    on_drain: impl Fn(),
+) -> io::Result<()> {
+    let mut slices: Vec<IoSlice<'_>> = frames.iter().map(|frame| IoSlice::new(frame)).collect();
+    let mut slices = &mut slices[..];
+    while !slices.is_empty() {
         let mut was_full = false;
         let write = poll_fn(|cx| {
-            let poll = Pin::new(&mut *socket).poll_write(cx, bytes);
+            let poll = Pin::new(&mut *socket).poll_write_vectored(cx, slices);
             // Tokio also returns `Pending` to make a busy task yield.
             was_full |= poll.is_pending() && tokio::task::coop::has_budget_remaining();
             poll
         });
         match write.await? {
             0 => return Err(io::ErrorKind::WriteZero.into()),
-            written => bytes = &bytes[written..],
+            written => IoSlice::advance_slices(&mut slices, written),
         }
         if was_full {
             on_drain();
@@ -81,7 +92,7 @@ async fn write_bytes(socket: &mut (impl AsyncWrite + Unpin), mut bytes: &[u8], o
 }
 
 /// Reads until the connection closes or a frame is malformed. After each read, calls `on_read` with the session that
-/// holds the complete frames, if any, and with their bytes.
+/// holds the complete frames, if any, and with their bytes. `on_read` can add tasks to wake.
 ///
 /// `decode` removes the transport's framing from the new bytes in place. It returns the length of what remains, or `None`
 /// to stop reading.
@@ -89,10 +100,11 @@ pub async fn read_all(
     conn: ConnId,
     mut socket: impl AsyncRead + Unpin,
     mut decode: impl FnMut(&mut [u8]) -> Option<usize>,
-    mut on_read: impl FnMut(&Session, &[u8]),
+    mut on_read: impl FnMut(&Session, &[u8], &mut Vec<Waker>),
 ) {
     let mut session = Session::new(conn);
     let mut buf = Vec::new();
+    let mut wakers = Vec::new();
     loop {
         buf.reserve(READ_BYTES);
         let start = buf.len();
@@ -101,7 +113,14 @@ pub async fn read_all(
         let Some(len) = decode(&mut buf[start..]) else { return };
         buf.truncate(start + len);
         let Ok(used) = session.split(&mut buf) else { return };
-        on_read(&session, &buf);
+        on_read(&session, &buf, &mut wakers);
+        let mut waiting = WakeOnDrop(wakers.drain(..));
+        waiting.0.by_ref().take(WAKE_GROUP).for_each(Waker::wake);
+        while waiting.0.len() > 0 {
+            run_ready_tasks().await;
+            waiting.0.by_ref().take(WAKE_GROUP).for_each(Waker::wake);
+        }
+        drop(waiting);
         buf.drain(..used);
         if buf.is_empty() && buf.capacity() > 16 * READ_BYTES {
             buf = Vec::new();
@@ -111,6 +130,15 @@ pub async fn read_all(
             // overflow into Tokio's global queue, which is not fair.
             run_ready_tasks().await;
         }
+    }
+}
+
+/// Wakes the remaining tasks if the reader is aborted.
+struct WakeOnDrop<'a>(Drain<'a, Waker>);
+
+impl Drop for WakeOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.by_ref().for_each(Waker::wake);
     }
 }
 
@@ -166,6 +194,14 @@ mod tests {
             Poll::Ready(Ok(bytes.len()))
         }
 
+        fn poll_write_vectored(
+            self: Pin<&mut Self>,
+            cx: &mut Context<'_>,
+            slices: &[IoSlice<'_>],
+        ) -> Poll<io::Result<usize>> {
+            self.poll_write(cx, &slices.iter().flat_map(|slice| slice.iter().copied()).collect::<Vec<u8>>())
+        }
+
         fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
             Poll::Ready(Ok(()))
         }
@@ -179,7 +215,7 @@ mod tests {
     async fn frames_of_tasks_that_are_ready_together_share_a_write() {
         let writes = Writes::default();
         let (queue, frames) = mpsc::unbounded_channel();
-        let writer = tokio::spawn(write_all(writes.clone(), frames, || (), || true, |_| ()));
+        let writer = tokio::spawn(write_all(writes.clone(), frames, || (), || true, || (), |_| ()));
         tokio::spawn(async move {
             for queue in vec![queue; 20] {
                 tokio::spawn(async move { queue.send(vec![0]) });
@@ -196,11 +232,12 @@ mod tests {
         let (mut socket, mut peer) = tokio::io::duplex(4);
         let drains = Cell::new(0);
         let on_drain = || drains.set(drains.get() + 1);
-        write_bytes(&mut socket, b"1234", on_drain).await.expect("the buffer has space");
+        write_frames(&mut socket, &[b"1234".into()], on_drain).await.expect("the buffer has space");
         assert_eq!(drains.get(), 0);
         let mut received = [0; 12];
+        let frames = [b"56789abc".into()];
         let (written, read) =
-            tokio::join!(write_bytes(&mut socket, b"56789abc", on_drain), peer.read_exact(&mut received));
+            tokio::join!(write_frames(&mut socket, &frames, on_drain), peer.read_exact(&mut received));
         assert!(written.is_ok() && read.is_ok());
         assert_eq!((&received, drains.get()), (b"123456789abc", 2));
     }

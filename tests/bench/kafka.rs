@@ -18,8 +18,9 @@ pub(crate) struct Kafka {
 }
 
 impl Kafka {
-    /// Starts `replicas` nodes, each of which has all `partitions` of `topic` and stores about `max_bytes`.
-    pub(crate) fn start(replicas: usize, topic: &str, partitions: u64, max_bytes: u64) -> Self {
+    /// Starts `replicas` nodes, each of which has all `partitions` of `topic` and stores about `max_bytes`. With
+    /// `flushes`, a node flushes before it acknowledges.
+    pub(crate) fn start(replicas: usize, topic: &str, partitions: u64, max_bytes: u64, flushes: bool) -> Self {
         let java = Java::Kafka.prepare().with_server_options();
         let dir = TempDir::new();
         let brokers = free_addresses(replicas);
@@ -34,12 +35,13 @@ impl Kafka {
                  log.segment.bytes={segment}\nlog.retention.bytes={}\nlog.retention.check.interval.ms=1000\n\
                  log.segment.delete.delay.ms=0\nlog.initial.task.delay.ms=0\nmin.insync.replicas={}\n\
                  offsets.topic.replication.factor={replicas}\noffsets.topic.num.partitions=1\n\
-                 socket.send.buffer.bytes=-1\nsocket.receive.buffer.bytes=-1\n",
+                 socket.send.buffer.bytes=-1\nsocket.receive.buffer.bytes=-1\n{}",
                 voters.join(","),
                 brokers[id],
                 controllers[id],
                 segment * 7 / 2,
                 replicas / 2 + 1,
+                if flushes { "log.flush.interval.messages=1\n" } else { "" },
             );
             let name = format!("n{id}.properties");
             std::fs::write(dir.join(&name), settings).expect("write the settings");

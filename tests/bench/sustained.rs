@@ -51,8 +51,14 @@ pub(crate) fn contenders(args: &Args) -> Vec<Contender<'_>> {
         let mut names = vec!["Skylark"];
         names.extend(args.baseline.as_ref().map(|_| "baseline"));
         names.extend((args.peers && is_java_installed()).then_some("Kafka"));
-        let start = |name| (name, Rc::new(LazyCell::new(move || System::start(name, replicas, args))));
-        let systems: Vec<_> = names.into_iter().map(start).collect();
+        let mut systems = Vec::new();
+        for (flushes, mode) in [(true, "flush"), (false, "no flush")] {
+            // A Raft group always flushes.
+            for name in names.iter().copied().filter(|name| flushes || replicas == 1 || *name == "Kafka") {
+                let system = LazyCell::new(move || System::start(name, replicas, flushes, args));
+                systems.push((format!("{name}, {mode}"), Rc::new(system)));
+            }
+        }
         for (consumers, readers) in [(0, "no consumer"), (1, "one consumer")] {
             for shape in SHAPES {
                 for (name, system) in &systems {
@@ -67,15 +73,15 @@ pub(crate) fn contenders(args: &Args) -> Vec<Contender<'_>> {
 }
 
 impl System {
-    fn start(name: &str, replicas: usize, args: &Args) -> Self {
+    fn start(name: &str, replicas: usize, flushes: bool, args: &Args) -> Self {
         let max_bytes = (args.seconds * LOG_BYTES_PER_SECOND) as u64;
         let system = if name == "Kafka" {
-            Self::Kafka(Kafka::start(replicas, TOPIC, QUEUES as u64, max_bytes))
+            Self::Kafka(Kafka::start(replicas, TOPIC, QUEUES as u64, max_bytes, flushes))
         } else {
             let program = args.baseline.clone().filter(|_| name == "baseline").unwrap_or_else(binary);
+            let flush = if flushes { "SYNC_FLUSH" } else { "ASYNC_FLUSH" };
             let builder = Cluster::builder()
-                .async_flush()
-                .settings(&format!("maxLogBytes={max_bytes}\n"))
+                .settings(&format!("maxLogBytes={max_bytes}\nflushDiskType={flush}\n"))
                 .namesrv_program(&program);
             let mut cluster = if replicas == 1 { builder.masters(1) } else { builder.raft(replicas) }.start_namesrv();
             (0..replicas).for_each(|id| cluster.start_with(id, &program));

@@ -67,6 +67,7 @@ impl Client {
 
     fn finish_close(&mut self, now: Now) {
         self.closing = Some(CloseState::Closed);
+        self.abandon_combined(now);
         for id in self.producers.ids() {
             self.finish_send(now, id, Err(closed_error()));
         }

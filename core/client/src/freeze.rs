@@ -11,7 +11,7 @@ const FREEZE_MS: u64 = 90_000;
 
 #[derive(Debug)]
 pub(super) struct Activity {
-    last: Now,
+    pub(super) last: Now,
     /// The end of a freeze, until the next send.
     thawed_at: Option<Instant>,
 }

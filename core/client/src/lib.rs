@@ -60,7 +60,7 @@ use skylark_core::wire::response::Response;
 
 pub use admin_types::{AdminRequest, AdminResponse, QueueProgress, QueueRange};
 pub use config::{Allocation, ClientConfig, Handling, SendOptions, Source, StartFrom, SubscribeOptions};
-use connections::{Connections, FailedRequest, Urgency};
+use connections::{Connections, FailedRequest, SpareBuffers, Urgency};
 pub use consumer::process_queue::{QueuePosition, RetryPolicy};
 pub use consumer::received::{Envelope, Received};
 pub use cursor::Cursor;
@@ -69,13 +69,14 @@ pub use message::{
     BodyError, BodyErrorKind, Gap, Message, MessageQueue, OutgoingMessage, Properties, SendResult, SendStatus,
 };
 pub use producer::lane::LaneStep;
+pub use producer::receipts::Receipts;
 use route_table::Routes;
 use timers::{Timer, Timers};
 
 /// Whether this build only sends raw requests, as the bridge's wasm module does.
 const IS_RAW_ONLY: bool = !cfg!(feature = "handlers");
 
-/// Identifies a send from [`Client::send`] until its [`Event::Sent`].
+/// Identifies a send from [`Client::send`] until its [`Event::Sent`] or [`Event::Stored`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SendId(pub u64);
 
@@ -118,6 +119,8 @@ pub enum Event {
         /// Set if the message has a deduplication key and its broker supports one.
         dedup: Option<Dedup>,
     },
+    /// Several sends succeeded together. They have no [`Event::Sent`].
+    Stored(Receipts),
     /// A [`LaneStep`] opened or read a lane. `body` is the broker's response, in JSON.
     Lane { id: SendId, body: Vec<u8> },
     /// Messages from one queue, in order. The application must ack or nack each one.
@@ -199,6 +202,10 @@ enum Purpose {
         attempt: namesrv::Attempt,
     },
     Send(SendId),
+    /// The combined request with this number.
+    Combined(u64),
+    /// An empty combined request, which shows whether the broker takes them.
+    ProbeCombining,
     /// Identifies this broker for a send.
     IdentifyBroker(SendId, Arc<str>),
     Heartbeat {
@@ -370,6 +377,7 @@ impl Client {
             Purpose::SyncLite(assign) => self.on_lite_synced(now, assign, Err(error)),
             Purpose::Route { topic, default, attempt } => self.on_route_failed(now, topic, default, attempt, &error),
             Purpose::Send(id) => self.on_send_failed(now, id, error, was_sent),
+            Purpose::Combined(number) => self.on_combined_failed(now, number, &error, was_sent),
             Purpose::IdentifyBroker(id, _) => self.on_identify_failed(now, id, error),
             Purpose::Heartbeat { address, version } => self.heartbeats.on_failed(&address, version),
             Purpose::Members { group, topic } => self.on_members_failed(now, group, &topic, &error),
@@ -391,7 +399,7 @@ impl Client {
                 self.on_group_started(now, group, &queue.topic, version);
             }
             Purpose::Probe(topic) => self.refresh_route_throttled(now, &topic),
-            Purpose::Notify | Purpose::GroupHeartbeat { .. } | Purpose::Unlock => {}
+            Purpose::Notify | Purpose::ProbeCombining | Purpose::GroupHeartbeat { .. } | Purpose::Unlock => {}
             #[cfg(feature = "raw-requests")]
             Purpose::Raw(tag) => self.connections.raw_failures.push_back((tag, error)),
             Purpose::Lock(assign) => self.on_lock_failed(now, assign, &error),
@@ -424,6 +432,7 @@ impl Client {
     /// must send a new heartbeat.
     fn on_connection_lost(&mut self, now: Now, address: &str) {
         self.heartbeats.reset(address);
+        self.submit_combined();
         self.on_broker_disconnected(now, address);
         self.lose_lite_messages(now, address);
         self.rebind_leases(now, address);
@@ -515,6 +524,7 @@ impl Machine for Client {
                 }
                 Purpose::Authenticate(conn, version) => self.on_authenticated(now, conn, version, response),
                 Purpose::Send(_)
+                | Purpose::Combined(_)
                 | Purpose::IdentifyBroker(..)
                 | Purpose::Pull(_)
                 | Purpose::Pop(_)
@@ -522,7 +532,14 @@ impl Machine for Client {
                     if IS_RAW_ONLY => {}
                 Purpose::CommitStart(assign) => self.on_start_committed(now, assign, response.is_success()),
                 Purpose::SyncLite(assign) => self.on_lite_synced(now, assign, Ok(response)),
-                Purpose::Send(id) => self.on_send_response(now, id, response),
+                Purpose::Send(id) => {
+                    if response.is_success() && response.is_from_skylark() {
+                        self.offer_combining(now, conn);
+                    }
+                    self.on_send_response(now, id, response);
+                }
+                Purpose::Combined(number) => self.on_combined_response(now, number, response),
+                Purpose::ProbeCombining => self.connections.finish_probe(conn, response.is_success()),
                 Purpose::IdentifyBroker(id, broker) => self.on_identify_response(now, id, broker, response),
                 Purpose::Heartbeat { address, version } => self.on_heartbeat_response(now, &address, version, response),
                 Purpose::GroupHeartbeat { address, group } => {
@@ -623,7 +640,10 @@ impl Machine for Client {
                     self.close_unused_connections(now);
                     self.heartbeat_all(now);
                 }
-                Timer::Probe => self.probe_readers(now, true),
+                Timer::Probe => {
+                    self.connections.spare_buffers = SpareBuffers::default();
+                    self.probe_readers(now, true);
+                }
                 Timer::Rebalance(group) => self.rebalance(now, group),
                 Timer::Commit => {
                     self.timers.set(now.mono.plus_ms(self.config.commit_interval), Timer::Commit);
@@ -643,6 +663,9 @@ impl Machine for Client {
     }
 
     fn poll_output(&mut self) -> Option<Output<NoSlice>> {
+        if !IS_RAW_ONLY && self.producers.has_due_request() {
+            self.close_requests(self.activity.last);
+        }
         self.connections.outputs.pop_front()
     }
 

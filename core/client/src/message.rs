@@ -471,13 +471,14 @@ pub(super) fn check_message(message: &OutgoingMessage, max_size: usize) -> Resul
     }
     let texts = message.properties.iter().flat_map(|(name, value)| [name, value]);
     for text in texts.chain(&message.tag).chain(&message.keys) {
-        if text.bytes().any(|byte| matches!(byte, 1 | 2)) {
+        // Without an early exit, the compiler checks many bytes at once.
+        if text.bytes().fold(false, |found, byte| found | matches!(byte, 1 | 2)) {
             return Err(ClientError::usage(format!(
                 "'{text}' contains U+0001 or U+0002, which are reserved as property separators"
             )));
         }
     }
-    if message.tag.as_ref().is_some_and(|tag| find_tag_separator(tag).is_some()) {
+    if message.tag.as_ref().is_some_and(|tag| tag.as_bytes().contains(&b'|') && find_tag_separator(tag).is_some()) {
         return Err(ClientError::usage("a message can have only one tag; '||' is valid only in subscriptions"));
     }
     if let Some(key) = message.keys.iter().find(|key| key.is_empty() || key.contains(char::is_whitespace)) {
@@ -489,6 +490,15 @@ pub(super) fn check_message(message: &OutgoingMessage, max_size: usize) -> Resul
 /// Encodes a message's properties in wire format, including its unique ID.
 pub(super) fn property_string(message: &OutgoingMessage, unique_key: &str) -> Result<String, ClientError> {
     let mut out = String::with_capacity(unique_key.len() + 64);
+    write_properties(message, unique_key, &mut out).map(|()| out)
+}
+
+/// Like [`property_string`], but writes to `out`, which must be empty.
+pub(super) fn write_properties(
+    message: &OutgoingMessage,
+    unique_key: &str,
+    out: &mut String,
+) -> Result<(), ClientError> {
     let mut put = |name: &str, value: &str| {
         if !value.is_empty() {
             out.push_str(name);
@@ -537,7 +547,7 @@ pub(super) fn property_string(message: &OutgoingMessage, unique_key: &str) -> Re
             ),
         ));
     }
-    Ok(out)
+    Ok(())
 }
 
 /// Parses a tag expression into its distinct tags. An empty result matches all messages.

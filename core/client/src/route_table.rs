@@ -12,17 +12,13 @@ use skylark_core::prelude::*;
 use skylark_core::sorted;
 use skylark_core::time::{Instant, Unix};
 use skylark_core::wire::body::{TopicRoute, placement};
+pub(super) use skylark_core::wire::combined::{DEFAULT_QUEUES, DEFAULT_TOPIC};
 use skylark_core::wire::light::LiteTopic;
 
 use super::SendId;
 use super::error::ClientError;
 use super::message::MessageQueue;
 use crate::vec_map::{VecMap, VecSet};
-
-/// The template topic from which brokers create topics automatically.
-pub(super) const DEFAULT_TOPIC: &str = "TBW102";
-/// Number of queues that a producer requests for an automatically created topic.
-pub(super) const DEFAULT_QUEUES: i32 = 4;
 
 /// Time for which a broker keeps its keys after a NameServer has dropped it without reporting it as absent, in ms.
 const MISSING_BROKER_MS: u64 = 120_000;

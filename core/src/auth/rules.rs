@@ -97,7 +97,9 @@ pub(super) fn check_request(
             ProducerRequest::EndTransaction { transaction: None, .. } => {
                 require(Resource(ResourceKind::Cluster, cluster), UPDATE)
             }
-            ProducerRequest::EndTransaction { .. }
+            // The broker authorizes each send of a combined request, so that a forbidden one fails no other.
+            ProducerRequest::Combined { .. }
+            | ProducerRequest::EndTransaction { .. }
             | ProducerRequest::CheckTransaction { .. }
             | ProducerRequest::PushReply { .. } => Ok(()),
         },

@@ -35,17 +35,27 @@ impl UniqueKeys {
 
     /// Returns the next key, which has 32 characters, or 56 with an IPv6 address.
     pub fn next(&mut self, now: Now) -> String {
+        let mut out = Vec::with_capacity(self.key_len());
+        self.write_next(now, &mut out);
+        String::from_utf8(out).unwrap_or_default()
+    }
+
+    /// Returns the length of each key.
+    pub fn key_len(&self) -> usize {
+        self.prefix.len() + 12
+    }
+
+    /// Appends the next key to `out`.
+    pub fn write_next(&mut self, now: Now, out: &mut Vec<u8>) {
         let Unix(ms) = now.wall;
         if ms < self.month.0 || ms >= self.month.1 {
             self.month = month_bounds(ms);
         }
         self.counter = self.counter.wrapping_add(1);
-        let mut out = Vec::with_capacity(self.prefix.len() + 12);
         out.extend_from_slice(&self.prefix);
         // The time since the start of the month fits in a `u32`, because a month has fewer than 2^32 ms.
-        hex(&mut out, &(ms.wrapping_sub(self.month.0) as u32).to_be_bytes());
-        hex(&mut out, &self.counter.to_be_bytes());
-        String::from_utf8(out).unwrap_or_default()
+        hex(out, &(ms.wrapping_sub(self.month.0) as u32).to_be_bytes());
+        hex(out, &self.counter.to_be_bytes());
     }
 }
 

@@ -239,6 +239,7 @@ requests! {
     INSPECT_MESSAGE = 190_051, "Skylark", "", Supported, "get the state of a message in a consumer group, or of a deferred message";
     SKIP_MESSAGE = 190_052, "Skylark", "", Supported, "move a group's next message in a queue to its dead-letter topic";
     REMOVE_SUBSCRIPTION = 190_053, "Skylark", "", Supported, "remove a group's offsets in one topic";
+    SEND_COMBINED = 190_054, "Skylark", "", Supported, "send independent messages in one request, and get a result for each";
     POP_MESSAGE = 200_050, "client", "5.0", Supported, "receive (pop) messages and hide them from other consumers until a timeout";
     ACK_MESSAGE = 200_051, "client", "5.0", Supported, "acknowledge a popped message";
     PEEK_MESSAGE = 200_052, "mqadmin, proxy", "5.0", Supported, "read messages without consuming them";

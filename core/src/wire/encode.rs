@@ -250,7 +250,16 @@ fn write_other_response<L: AsRef<[u8]>>(call: &Call, reply: &Reply<L>, out: &mut
     let trailing_len = slices(reply).iter().map(|l| l.as_ref().len()).sum();
     let mut w = Writer::new(out, call.binary, reply.code().0, 1, call.opaque, remark);
     let mut body: &[u8] = &[];
+    #[cfg(feature = "server")]
+    let results;
     match reply {
+        #[cfg(feature = "server")]
+        Reply::Combined(combined) => {
+            w.region(combined.trace_on);
+            w.field("msgId", |out| write_offset_id(out, &combined.host, crate::ids::LogPos(0)));
+            results = combined.encode::<L>(call);
+            body = &results;
+        }
         Reply::HeartbeatDone { sub_changed } => {
             w.bool("IS_SUB_CHANGE", *sub_changed);
             w.bool("IS_SUPPORT_HEART_BEAT_V2", true);

@@ -9,6 +9,7 @@
 
 pub mod body;
 pub mod codes;
+pub mod combined;
 mod crc;
 pub(crate) mod decimal;
 mod decode;

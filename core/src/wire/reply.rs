@@ -167,6 +167,9 @@ pub enum Reply<L> {
     /// The response to a send whose messages were stored. The encoder formats the offset message ids as comma-separated
     /// uppercase hex.
     Sent(SendResponse),
+    /// The results of a combined request.
+    #[cfg(feature = "server")]
+    Combined(super::combined::CombinedResponse),
     /// The response to a pull.
     Pulled(PullResponse<L>),
     /// A response with arbitrary header fields, a body and records.
@@ -216,9 +219,21 @@ impl<L> Reply<L> {
         match self {
             Self::Refused(refusal) => refusal.code,
             Self::Sent(sent) => sent.code,
+            #[cfg(feature = "server")]
+            Self::Combined(combined) => combined.code,
             Self::Pulled(pulled) => pulled.code,
             Self::Generic(response) => response.code,
             _ => Code::SUCCESS,
+        }
+    }
+
+    /// Returns the code that reports the durability of stored messages, and the number of sends that it applies to.
+    #[cfg(feature = "server")]
+    pub fn send_status(&mut self) -> Option<(&mut Code, usize)> {
+        match self {
+            Self::Sent(sent) => Some((&mut sent.code, 1)),
+            Self::Combined(combined) => Some((&mut combined.code, combined.results.iter().flatten().count())),
+            _ => None,
         }
     }
 

@@ -3,7 +3,7 @@
 //! Bodies are decoded by the `body` module.
 
 use super::WireError;
-use super::codes::Code;
+use super::codes::{Code, Language, VERSION};
 use super::decimal::{parse_i32, parse_i64};
 use super::frame::Frame;
 use super::reason::{REASON, RETRY_AFTER, Reason, delay_from_text};
@@ -75,6 +75,11 @@ impl<'a> Response<'a> {
             return None;
         }
         self.field(RETRY_AFTER).map_or_else(|| delay_from_text(self.remark), |ms| ms.parse().ok())
+    }
+
+    /// Returns whether the sender identifies itself as Skylark's servers do.
+    pub fn is_from_skylark(&self) -> bool {
+        self.frame.language() == Language::RUST && self.version == VERSION
     }
 
     pub fn is_success(&self) -> bool {

@@ -32,6 +32,9 @@ impl<L> Outbound<L> {
             Self::Reply(_, Reply::Body(body) | Reply::Registered { body, .. }) | Self::Frame(body) => body.len(),
             Self::Reply(_, Reply::Refused(refusal)) => refusal.remark.len(),
             Self::Reply(_, Reply::Sent(_)) => 128,
+            Self::Reply(_, Reply::Combined(combined)) => {
+                combined.results.iter().map(|result| 128 + result.as_ref().err().map_or(0, |it| it.remark.len())).sum()
+            }
             Self::Reply(_, Reply::Generic(fields)) => fields.body.len() + fields.slices.len() * size_of::<L>(),
             Self::Reply(_, Reply::Pulled(pulled)) => pulled.slices.len() * size_of::<L>(),
             Self::Reply(_, Reply::Messages(slices) | Reply::Queried { slices, .. }) => slices.len() * size_of::<L>(),

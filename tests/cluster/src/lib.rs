@@ -361,7 +361,10 @@ impl World {
                 },
                 Some(Node::Client(machine)) => {
                     if let Some(event) = machine.poll_event() {
-                        self.events.push((id, event));
+                        match event {
+                            Event::Stored(receipts) => self.events.extend(receipts.events().map(|event| (id, event))),
+                            event => self.events.push((id, event)),
+                        }
                     } else if let Some(output) = machine.poll_output() {
                         self.handle_output(id, output);
                     } else {

@@ -20,6 +20,8 @@ use crate::random::Random;
 use crate::transactions::OpenTransaction;
 use crate::world::{Event, World};
 
+/// One in this many messages is invalid if it is inside a burst, so that a broker refuses a part of a combined request.
+const INVALID_EVERY: u64 = 61;
 /// Message tags, selected by message number.
 const TAGS: [&str; 3] = ["a", "b", "c"];
 
@@ -180,12 +182,20 @@ impl World {
             self.submit_send(node, batch, &options, true);
         } else {
             self.combine_writes(|world| {
-                for _ in 0..count {
-                    let message = world.new_message(topic, flags);
-                    world.submit_send(node, vec![message], &options, false);
+                for index in 0..count {
+                    let (number, mut message) = world.new_message(topic, flags);
+                    if number % INVALID_EVERY == 0 && (1..count - 1).contains(&index) && flags.0 == 0 {
+                        message = message.property("TIMER_DELAY_MS", "soon");
+                    }
+                    world.submit_send(node, vec![(number, message)], &options, false);
+                    // Otherwise the client combines the sends.
+                    if world.plan.cluster.combined == 1 {
+                        world.drain_outputs(node);
+                    }
                 }
             });
         }
+        self.drain_outputs(node);
     }
 
     /// Makes the producer with index `node` send `count` large messages to topic 0. `size_and_flags` is the body size in
@@ -226,7 +236,6 @@ impl World {
             self.stats.failed += numbers.len() as u64;
             self.cover("client rejected a send");
         }
-        self.drain_outputs(node);
     }
 
     /// Subscribes a newly started consumer or auditor to its topics.
@@ -325,6 +334,9 @@ impl World {
 
     /// Handles an event that a client reports to its application.
     pub fn on_client_event(&mut self, node: usize, event: ClientEvent) {
+        if let ClientEvent::Stored(receipts) = &event {
+            return receipts.events().for_each(|event| self.on_client_event(node, event));
+        }
         self.trace.detail(self.time, || format!("node {node}: {event:?}"));
         if self.has_edges() {
             return self.on_edge_client_event(node, event);
@@ -550,6 +562,7 @@ impl World {
             let message = self.new_message(PROBE, SendFlags(0));
             self.oracle.on_probe(message.0, broker);
             self.submit_send(first as usize, vec![message], &options, false);
+            self.drain_outputs(first as usize);
         }
         if self.oracle.has_unverified_settings() {
             self.administer(0, 0);

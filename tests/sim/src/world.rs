@@ -9,6 +9,7 @@
 //! `oracle`.
 
 // The Lab does not include the admin commands.
+mod combined;
 #[cfg(not(target_arch = "wasm32"))]
 mod commands;
 mod disks;
@@ -21,13 +22,13 @@ mod steps;
 
 use std::collections::BTreeMap;
 
-use skylark_core::ids::{ConnId, LinkId};
+use skylark_core::ids::{Call, ConnId, LinkId};
 use skylark_core::machine::Machine as _;
 use skylark_core::output::{Output, Resync};
 use skylark_core::session::Incoming;
 use skylark_core::time::Now;
 use skylark_core::wire::reply::Reply;
-use skylark_core::wire::request::{Attempt, Request};
+use skylark_core::wire::request::{Attempt, ProducerRequest, Request};
 use skylark_store::{StoreCompletion, StoreRequest};
 
 use crate::catalog::{CatalogRun, FIRST_CHANGE};
@@ -160,6 +161,8 @@ pub struct World {
     pub large_bodies: BTreeMap<u64, u64>,
     /// The bytes that [`World::combine_writes`] has collected for each connection, while it runs.
     pub combined_writes: Option<BTreeMap<ConnId, Vec<u8>>>,
+    /// The ID of the latest combined request on each connection.
+    pub combined_requests: BTreeMap<ConnId, i32>,
     pub requests: Requests,
     pub edges: Edges,
     pub catalog: CatalogRun,
@@ -219,6 +222,7 @@ impl World {
             next_message: 1,
             large_bodies: BTreeMap::new(),
             combined_writes: None,
+            combined_requests: BTreeMap::new(),
             requests: Requests::default(),
             edges: Edges::default(),
             catalog: CatalogRun::new(&plan),
@@ -508,11 +512,11 @@ impl World {
                 if call.conn == OPERATOR {
                     return self.on_remove_response(call.opaque as usize, &reply);
                 }
-                if self.has_edges() {
-                    self.observe_edge_reply(node, &call, &reply);
-                } else {
-                    self.check_reply(node, &call, &reply);
+                if let Reply::Combined(combined) = &reply {
+                    self.check_combined_reply::<L>(node, &call, combined);
+                    return self.reply(&call, &reply);
                 }
+                self.observe_reply(node, &call, &reply);
                 if call.conn == APPLICATION {
                     return self.on_application_response(call.opaque, &reply);
                 }
@@ -552,6 +556,9 @@ impl World {
         match incoming {
             Incoming::Request(call, mut request) => {
                 self.imitate_apache_producer(node, &mut request);
+                if let Request::Producer(ProducerRequest::Combined { sends }) = request {
+                    self.observe_combined_request(node, &call, sends.0);
+                }
                 if self.has_catalog_changes() && matches!(request, Request::Route { .. }) {
                     self.observe_route_request(node);
                 }
@@ -584,6 +591,15 @@ impl World {
                 self.nodes[node].machine.as_mut().is_none_or(|machine| machine.replication(now, conn, frame))
             }
             Incoming::Refused(..) => true,
+        }
+    }
+
+    /// Passes a response to the checks of the cluster's kind.
+    pub fn observe_reply<L>(&mut self, node: usize, call: &Call, reply: &Reply<L>) {
+        if self.has_edges() {
+            self.observe_edge_reply(node, call, reply);
+        } else {
+            self.check_reply(node, call, reply);
         }
     }
 

@@ -121,6 +121,15 @@ impl driver::Host<Event> for JsHost {
                     sent.text(recall_handle);
                     sent.number(dedup.map_or(0, |dedup| dedup as u8));
                 });
+            } else if let Event::Stored(receipts) = &event {
+                for (index, id) in receipts.ids().enumerate() {
+                    sent.number(call_id(id));
+                    sent.each(&[receipts.result(index)], |sent, result| {
+                        self.write_send_result(sent, result);
+                        sent.text("");
+                        sent.number(0);
+                    });
+                }
             } else {
                 self.emit(event);
             }

@@ -383,6 +383,7 @@ impl<S: Store> Machine for Broker<S> {
     fn handle_closed(&mut self, now: Now, conn: ConnId) {
         self.set_time(now);
         self.clients.addrs.remove(&conn);
+        self.parked.combined.remove(&conn);
         self.clients.principals.remove(&conn);
         self.clients.subjects.revoked.remove(&conn);
         self.parked.pulls.take_selected(Some(conn), &|_| true);

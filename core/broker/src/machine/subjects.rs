@@ -13,23 +13,35 @@ use skylark_core::ids::{Call, ConnId};
 use skylark_core::machine::Admission;
 use skylark_core::prelude::*;
 use skylark_core::record::compression::{CompressionError, decompress};
+use skylark_core::record::properties::SystemProperties;
 use skylark_core::record::{batch, properties, sys_flag};
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;
 use skylark_core::wire::reply::Refusal;
-use skylark_core::wire::request::{Lane, Pop, Request, SendMessage};
+use skylark_core::wire::request::{Lane, Pop, ProducerRequest, Request, SendMessage};
 use skylark_store::Store;
 
 use crate::Broker;
+use crate::messaging::produce::send::StoredSend;
 use crate::state::clients::subject_requests::is_half;
 use crate::state::clients::subject_requests::revoked;
 use crate::state::clients::throttle::quota_exceeded;
+use crate::state::put::PutError;
+use crate::state::statistics::Amount;
 
 const QUOTA_SETTINGS: &str = "subjectMessagesPerSecond, subjectBytesPerSecond";
 /// Maximum length of a token holder's client ID in bytes.
 const MAX_CLIENT_ID: usize = 255;
 /// A subject's groups may hold one in this many of `maxInFlight`.
 const IN_FLIGHT_SHARE: usize = 16;
+
+/// The broker's totals before a request, and the size of the request's compressed bodies after decompression.
+struct Usage {
+    stored: Amount,
+    topics: usize,
+    groups: usize,
+    expanded: usize,
+}
 
 impl<S: Store> Broker<S> {
     #[inline(never)]
@@ -40,14 +52,38 @@ impl<S: Store> Broker<S> {
         request: Request<'_>,
         subject: &Arc<Subject>,
     ) -> Admission {
-        if let Err(refusal) = self.admit_subject_request(now, call.conn, &request, subject) {
-            self.finish(call, Err(refusal));
-            return Admission::Accepted;
+        match request {
+            Request::Send(send) => {
+                let result = self.store_as(now, call, &send, subject);
+                self.finish_send(now, call, result)
+            }
+            Request::Producer(ProducerRequest::Combined { sends }) => {
+                self.store_combined(now, call, sends.0, |broker, send| broker.store_as(now, call, send, subject))
+            }
+            request => match self.begin_subject_request(now, call.conn, &request, subject) {
+                Ok(usage) => {
+                    let admission = self.route_request(now, call, request);
+                    self.end_subject_request(now, subject, &usage, admission);
+                    admission
+                }
+                Err(refusal) => self.finish_put(call, Err(refusal.into())),
+            },
         }
+    }
+
+    /// Admits a request, and returns what [`Self::end_subject_request`] needs to charge it.
+    fn begin_subject_request(
+        &mut self,
+        now: Now,
+        conn: ConnId,
+        request: &Request<'_>,
+        subject: &Arc<Subject>,
+    ) -> Result<Usage, Refusal> {
+        self.admit_subject_request(now, conn, request, subject)?;
         let name = &subject.name;
         let quota = self.config.subject_quota;
         let (max, setting) = self.config.size_limit(true);
-        let expanded = match &request {
+        let expanded = match request {
             Request::Send(send) | Request::SendReply(send) => {
                 expanded_size(send, max).filter(|_| max == self.config.max_message_size || send.body.len() <= max)
             }
@@ -59,24 +95,22 @@ impl<S: Store> Broker<S> {
             let remark = format!(
                 "the body has or expands to more than {max} bytes ({setting}), or its compression is corrupt; send a smaller body"
             );
-            self.finish(call, Err(Refusal::new(Code::MESSAGE_ILLEGAL, remark)));
-            return Admission::Accepted;
+            return Err(Refusal::new(Code::MESSAGE_ILLEGAL, remark));
         };
-        if let Request::Pop(Pop::Receive { group, .. }) = request
+        if let Request::Pop(Pop::Receive { group, .. }) = *request
             && self.tables.groups.get(group).is_some()
         {
             self.clients.subjects.pop_groups.entry(Arc::clone(name)).or_default().insert(group.into());
         }
-        let before = self.statistics.stored();
-        let topics = self.tables.topics.len();
-        let groups = self.tables.groups.len();
-        let admission = if let Request::Send(send) = &request {
-            // A transaction is ended by its position.
-            self.clients.subjects.hides_position = !is_half(send) && is_lite(send);
-            self.send_as(now, call, request, subject)
-        } else {
-            self.route_request(now, call, request)
-        };
+        let stored = self.statistics.stored();
+        Ok(Usage { stored, topics: self.tables.topics.len(), groups: self.tables.groups.len(), expanded })
+    }
+
+    /// Charges a subject for what its request has stored and created.
+    fn end_subject_request(&mut self, now: Now, subject: &Subject, usage: &Usage, admission: Admission) {
+        let Usage { stored: before, topics, groups, expanded } = *usage;
+        let name = &subject.name;
+        let quota = self.config.subject_quota;
         let added = [self.tables.topics.len().saturating_sub(topics), self.tables.groups.len().saturating_sub(groups)];
         if added != [0, 0] {
             let created = self.clients.subjects.created_by(now.mono, name);
@@ -89,10 +123,17 @@ impl<S: Store> Broker<S> {
             let bytes = stored.bytes.max(expanded as u64);
             self.clients.subjects.sends.charge(now.mono, Arc::clone(name), quota, count, bytes);
         }
-        admission
     }
 
-    pub(crate) fn send_as(&mut self, now: Now, call: Call, send: Request<'_>, subject: &Subject) -> Admission {
+    /// Stores the messages of a token holder's send.
+    fn store_as(
+        &mut self,
+        now: Now,
+        call: Call,
+        send: &SendMessage<'_>,
+        subject: &Arc<Subject>,
+    ) -> Result<StoredSend, PutError> {
+        let usage = self.begin_subject_request(now, call.conn, &Request::Send(*send), subject)?;
         let subjects = &mut self.clients.subjects;
         let end = self.log.end();
         let created = subjects.created.get(&subject.name).map_or(0, |created| created.light_queues);
@@ -101,14 +142,23 @@ impl<S: Store> Broker<S> {
         // The send path removes the sender's own `__SUBJECT`, and appends the default properties to every message.
         let len = self.defaults.default_properties.len();
         self.defaults.default_properties += &properties::encode([(properties::SUBJECT, &*subject.id)]);
-        let admission = self.route_request(now, call, send);
+        let mut result = self.store_send(now, call, send, SystemProperties::parse(send.properties));
         self.defaults.default_properties.truncate(len);
-        self.clients.subjects.hides_position = false;
+        // A transaction is ended by its position.
+        if let Ok(stored) = &mut result
+            && !is_half(send)
+            && is_lite(send)
+        {
+            stored.response.hide_position();
+        }
         let total = self.clients.subjects.creatable.take().map_or(0, |left| share - left);
         if total > created && self.log.end() > end {
             self.clients.subjects.created_by(now.mono, &subject.name).light_queues = total;
         }
-        admission
+        let admission =
+            if matches!(result, Err(PutError::WouldBlock)) { Admission::WouldBlock } else { Admission::Accepted };
+        self.end_subject_request(now, subject, &usage, admission);
+        result
     }
 
     pub(crate) fn admit_subject_request(

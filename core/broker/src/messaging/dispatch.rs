@@ -44,19 +44,17 @@ impl<S: Store> Broker<S> {
         self.wake_pops(now, pops);
         self.serve_lite_pops(now);
         while let Some((mut ack, outcome)) = self.log.next_ack(now.mono) {
-            let is_send = matches!(ack.reply, Reply::Sent(_));
-            if is_send && outcome != AckOutcome::Unknown {
-                self.statistics.send_latency.add(now.mono.0.saturating_sub(ack.started_at.0));
+            let (code, sends) = ack.reply.send_status().map_or((None, 0), |(code, sends)| (Some(code), sends));
+            if sends > 0 && outcome != AckOutcome::Unknown {
+                self.statistics.send_latency.add(now.mono.0.saturating_sub(ack.started_at.0), sends as u32);
             }
-            self.statistics.failed += u64::from(is_send && outcome != AckOutcome::Reached);
-            match (outcome, &mut ack.reply) {
+            self.statistics.failed += if outcome == AckOutcome::Reached { 0 } else { sends as u64 };
+            match (outcome, code) {
                 (AckOutcome::Reached, _) => {}
                 // The message is stored, so the send result is still returned. Its code tells the producer whether the
                 // flush or the replication timed out (DUR-3).
-                (AckOutcome::TimedOut(Watermark::Flushed), Reply::Sent(response)) => {
-                    response.code = Code::FLUSH_DISK_TIMEOUT;
-                }
-                (AckOutcome::TimedOut(_), Reply::Sent(response)) => response.code = Code::FLUSH_SLAVE_TIMEOUT,
+                (AckOutcome::TimedOut(Watermark::Flushed), Some(code)) => *code = Code::FLUSH_DISK_TIMEOUT,
+                (AckOutcome::TimedOut(_), Some(code)) => *code = Code::FLUSH_SLAVE_TIMEOUT,
                 (AckOutcome::TimedOut(Watermark::Flushed), _) => {
                     let reason =
                         "the message is stored but was not flushed within syncFlushTimeout; check the broker's disk";
@@ -87,7 +85,7 @@ impl<S: Store> Broker<S> {
                 continue;
             }
             self.queue_reply(ack.call, ack.reply);
-            if cfg!(feature = "raft") && !is_send {
+            if cfg!(feature = "raft") && sends == 0 {
                 // A user may have disabled or deleted their own account.
                 self.close_if_revoked(ack.call.conn);
             }

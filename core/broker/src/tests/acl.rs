@@ -298,3 +298,16 @@ fn route_request_for_a_queue_assignment_is_signed() {
     let frame = String::from_utf8_lossy(&frame);
     assert!(frame.contains("inner-user") && frame.contains("Signature"), "{frame}");
 }
+
+#[test]
+fn forbidden_send_of_a_combined_request_fails_alone() {
+    let mut world = AuthWorld::new(true);
+    let dispatch = encode([("INNER_MULTI_DISPATCH", "%LMQ%bob")]);
+    let own = message("T", "", b"x");
+    let body = combined::body_of(&[own, message("Other", "", b"x"), own, message("T", &dispatch, b"x"), own]);
+    let denied = Err(Code::NO_PERMISSION);
+    assert_eq!(
+        combined::offsets(world.request(ALICE, combined::request(&body)).0),
+        [Ok(0), denied, Ok(1), denied, Ok(2)]
+    );
+}

@@ -374,6 +374,30 @@ fn preallocation_fits_largest_message_at_segment_boundary() {
 }
 
 #[test]
+fn combined_request_continues_after_a_preallocation() {
+    let mut broker = broker_on(LimitedStore(5000, Capacity::Preallocating), 1 << 30);
+    let body = combined::body_of(&[message("T", "UNIQ_KEY\u{1}A", &[1; 2000]); 4]);
+    let offer =
+        |broker: &mut Broker<_>| broker.handle_request(broker.now, Call::new(ConnId(1), 1), combined::request(&body));
+    assert_eq!(offer(&mut broker), Admission::WouldBlock);
+    assert!(broker.log.end().0 > 4000 && drain_outputs(&mut broker).is_none());
+    assert_eq!(offer(&mut broker), Admission::Accepted);
+    assert_eq!(combined::offsets(drain_outputs(&mut broker)), [Ok(0), Ok(1), Ok(2), Ok(3)]);
+}
+
+#[test]
+fn preallocation_keeps_half_a_second_ahead_of_a_fast_log() {
+    let mut broker = broker_on(LimitedStore(0, Capacity::Preallocating), 64 << 20);
+    drain_outputs(&mut broker);
+    for _ in 0..6 {
+        assert_eq!(try_send(&mut broker, &vec![1; 1 << 20]), Admission::Accepted);
+    }
+    broker.handle_timeout(Now { mono: broker.now.mono.plus_ms(100), ..broker.now });
+    drain_outputs(&mut broker);
+    assert_eq!((broker.store_mut().0 - broker.log.end().0) >> 20, 30);
+}
+
+#[test]
 fn failed_storage_is_not_reported_as_full() {
     // This test covers guarantee DUR-5.
     let mut broker = broker_on(LimitedStore(0, Capacity::Failed), 1 << 30);

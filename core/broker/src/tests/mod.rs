@@ -4,6 +4,7 @@
 mod acl;
 mod admin;
 mod bridge_reports;
+mod combined;
 mod config_pages;
 mod consumer_groups;
 mod dedup;

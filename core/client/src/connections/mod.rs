@@ -10,6 +10,7 @@
 mod authenticate;
 #[cfg(feature = "raw-requests")]
 mod raw;
+mod spare_buffers;
 mod tunnel;
 
 use alloc::collections::VecDeque;
@@ -22,7 +23,7 @@ use skylark_core::prelude::*;
 use skylark_core::time::Instant;
 use skylark_core::wire::encode;
 use skylark_core::wire::reason::Reason;
-use skylark_core::wire::request::Request;
+use skylark_core::wire::request::{ProducerRequest, Request};
 use skylark_core::wire::sign::{self, Credentials};
 
 use super::error::{ClientError, ErrorKind};
@@ -30,10 +31,7 @@ use super::timers::{Timer, Timers};
 use super::transfer::{Expiry, Progress, RequestTimeout};
 use super::{ClientConfig, Purpose};
 use crate::vec_map::{DequeMap, VecMap};
-
-/// The limits on the number and the capacity of the buffers that a client keeps for reuse.
-const MAX_SPARE_FRAMES: usize = 128;
-const MAX_SPARE_FRAME_BYTES: usize = 4096;
+pub(super) use spare_buffers::SpareBuffers;
 
 /// Initial backoff after a failed dial, in ms. It doubles with each consecutive failure.
 const BACKOFF_MS: u64 = 500;
@@ -88,6 +86,8 @@ struct Conn {
     token_version: u32,
     /// Whether the response to that token is outstanding.
     is_authenticating: bool,
+    /// Whether the broker takes combined requests. It is `None` before the client asks, and `false` while it waits.
+    combines: Option<bool>,
 }
 
 #[derive(Debug)]
@@ -119,8 +119,7 @@ pub(super) struct Connections {
     credentials: Option<Credentials>,
     /// Whether send requests use binary headers.
     binary: bool,
-    /// Empty buffers of written frames, which later sends reuse.
-    spare_frames: Vec<Vec<u8>>,
+    pub(super) spare_buffers: SpareBuffers,
     /// Why the client has no valid token, while it waits to call the provider again. No connection is dialed meanwhile.
     pub(super) token_error: Option<ClientError>,
     /// Whether new connections are waiting for the token provider.
@@ -187,8 +186,8 @@ impl Connections {
         };
         let mut frame = Vec::new();
         match request {
-            Some(request @ Request::Send(_)) if self.binary => {
-                frame = self.spare_frames.pop().unwrap_or_default();
+            Some(request @ (Request::Send(_) | Request::Producer(ProducerRequest::Combined { .. }))) if self.binary => {
+                frame = self.spare_buffers.take();
                 encode::binary_request(request, id, oneway, &mut frame);
             }
             Some(request) => frame = sign::request(request, id, oneway, self.credentials.as_ref()),
@@ -196,14 +195,6 @@ impl Connections {
         }
         self.enqueue(now, timers, address, (id, frame), oneway, timeout_ms, purpose);
         id
-    }
-
-    /// Keeps the buffer of a written frame for a later send, unless it is large or there are enough.
-    pub(super) fn recycle_frame(&mut self, mut frame: Vec<u8>) {
-        if self.binary && frame.capacity() <= MAX_SPARE_FRAME_BYTES && self.spare_frames.len() < MAX_SPARE_FRAMES {
-            frame.clear();
-            self.spare_frames.push(frame);
-        }
     }
 
     /// Sends an encoded request to an address that has been dialed, or queues it until the connection opens.
@@ -287,6 +278,25 @@ impl Connections {
         self.by_address.get(address).is_some_and(|link| matches!(link.state, State::Up(_)))
     }
 
+    /// Returns the connection to an address, if it takes combined requests.
+    pub(super) fn combining(&self, address: &str) -> Option<ConnId> {
+        let State::Up(conn) = self.by_address.get(address)?.state else { return None };
+        (self.conns.get(&conn)?.combines == Some(true)).then_some(conn)
+    }
+
+    /// Returns the address of a connection on which the client has not yet tried a combined request.
+    pub(super) fn start_probe(&mut self, conn: ConnId) -> Option<Arc<str>> {
+        let conn = self.conns.get_mut(&conn).filter(|conn| conn.combines.is_none())?;
+        conn.combines = Some(false);
+        Some(conn.address.clone())
+    }
+
+    pub(super) fn finish_probe(&mut self, conn: ConnId, combines: bool) {
+        if let Some(conn) = self.conns.get_mut(&conn) {
+            conn.combines = Some(combines);
+        }
+    }
+
     /// Registers the connection of a successful dial and returns its address. Requests keep waiting until
     /// [`Self::set_up`].
     pub(super) fn on_connected(
@@ -302,8 +312,9 @@ impl Connections {
             return None;
         };
         let progress = Progress::new(now);
-        self.conns
-            .insert(conn, Conn { address: address.clone(), progress, token_version: 0, is_authenticating: false });
+        let state =
+            Conn { address: address.clone(), progress, token_version: 0, is_authenticating: false, combines: None };
+        self.conns.insert(conn, state);
         Some(address)
     }
 

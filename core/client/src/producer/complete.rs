@@ -37,6 +37,9 @@ impl Client {
     pub(crate) fn on_send_response(&mut self, now: Now, id: SendId, response: &Response<'_>) {
         let Some(send) = self.producers.sends.get_mut(&id) else { return };
         send.in_flight = None;
+        if !response.is_success() {
+            self.producers.sequences.mark_delayed(id);
+        }
         if send.step.as_ref().is_some_and(|step| step.request().is_some())
             && let Some(queue) = send.queue.clone()
         {
@@ -75,13 +78,8 @@ impl Client {
             }
         }
         let dedup = (send.dedup_hash.is_some() || send.is_chained()).then(|| response.field("dedup")).flatten();
-        if let Some(queue) = &send.queue {
-            if send.is_chained() {
-                self.producers.ordering_brokers.insert(queue.broker.clone(), dedup.is_some());
-            }
-            let latency = now.mono.ms_since(send.sent_at);
-            self.producers.faulty.record_success(now.mono, &queue.broker, latency, self.config.avoid_slow);
-        }
+        self.record_success(now, id, dedup.is_some());
+        let Some(send) = self.producers.sends.get_mut(&id) else { return };
         send.is_untraced = self.config.trace && response.field("TRACE_ON") == Some("false");
         let mut keys = mem::take(&mut send.keys);
         // The response to a repeated send names the message that the first one stored.
@@ -101,6 +99,17 @@ impl Client {
             results
         });
         self.finish_send(now, id, result);
+    }
+
+    /// Records what a successful send shows about its broker.
+    pub(super) fn record_success(&mut self, now: Now, id: SendId, is_deduplicated: bool) {
+        let Some(send) = self.producers.sends.get(&id) else { return };
+        let Some(queue) = &send.queue else { return };
+        if send.is_chained() {
+            self.producers.ordering_brokers.insert(queue.broker.clone(), is_deduplicated);
+        }
+        let latency = now.mono.ms_since(send.sent_at);
+        self.producers.faulty.record_success(now.mono, &queue.broker, latency, self.config.avoid_slow);
     }
 
     /// Fails a send that the broker has stored, but has not flushed or replicated as configured (DUR-3). The client does not
@@ -134,6 +143,7 @@ impl Client {
     /// Handles a retryable failure of a send attempt. `maybe_stored` is `false` only if the message was certainly not
     /// stored.
     pub(crate) fn on_send_failed(&mut self, now: Now, id: SendId, error: ClientError, maybe_stored: bool) {
+        self.producers.sequences.mark_delayed(id);
         let is_in_doubt = maybe_stored && !matches!(error.kind, ErrorKind::Refused(code) if code != Code::SYSTEM_ERROR);
         if maybe_stored && error.kind != ErrorKind::Refused(Code::SYSTEM_BUSY) {
             self.producers.overtake(&mut self.timers, id);
@@ -270,6 +280,7 @@ impl Client {
     pub(super) fn take_send(&mut self, id: SendId) -> Option<Box<PendingSend>> {
         self.producers.wake_next(&mut self.timers, id);
         let send = self.producers.sends.remove(&id)?;
+        self.producers.sequences.remove(id, &send);
         if matches!(send.origin, SendOrigin::Internal) {
             self.producers.internal_sends -= 1;
             self.producers.internal_bytes -= send.body.len();

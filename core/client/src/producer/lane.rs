@@ -16,7 +16,7 @@ use skylark_core::wire::request::Lane;
 use skylark_core::wire::response::Response;
 
 use crate::error::{ClientError, ErrorKind};
-use crate::message::{MessageQueue, OutgoingMessage, SendResult, SendStatus, check_group};
+use crate::message::{MessageQueue, OutgoingMessage, SendResult, SendStatus, check_group, check_message};
 use crate::{Client, Event, SendId, SendOptions, refused};
 
 /// An operation for [`Client::lane_step`]. All steps except `Select` need [`SendOptions::queue`], which names the broker.
@@ -56,6 +56,7 @@ impl Client {
         options: &SendOptions,
         step: LaneStep,
     ) -> Result<SendId, ClientError> {
+        check_message(&message, self.config.max_message_size)?;
         let key = if let LaneStep::Append { message_id, .. } = &step { Some(message_id.clone()) } else { None };
         let mut send = self.prepare_send(now, group, message, key)?;
         if let LaneStep::Append { lane, end, .. } = &step {
@@ -76,6 +77,7 @@ impl Client {
     /// [`ErrorKind::Usage`] if this client can never send the message.
     pub fn check_send(&mut self, now: Now, group: &str, message: OutgoingMessage) -> Result<(), ClientError> {
         check_group(group)?;
+        check_message(&message, self.config.max_message_size)?;
         self.prepare_send(now, group, message, None).map(drop)
     }
 

@@ -11,9 +11,11 @@
 //! does a refusal by a rate quota, after which a client with tokens waits for the time that the broker names.
 
 mod batch;
+mod combine;
 mod complete;
 pub mod lane;
 mod order;
+pub mod receipts;
 pub mod select_queue;
 pub mod send_result;
 
@@ -32,14 +34,15 @@ use skylark_core::wire::request::{Attempt, Request, SendMessage};
 use super::config::{ClientConfig, SendOptions};
 use super::connections::Urgency;
 use super::error::{ClientError, ErrorKind};
-use super::message::{self, DEDUP, MessageQueue, OutgoingMessage, REPLY, check_group, check_message};
+use super::message::{self, DEDUP, MessageQueue, OutgoingMessage, REPLY, WAIT, check_group, check_message};
 use super::request_reply::REPLY_TO_CLIENT;
 use super::route_table::{CachedRoute, DEFAULT_QUEUES, DEFAULT_TOPIC};
 use super::timers::Timer;
 use super::{AssignId, Client, Purpose, Random, SendId};
 use crate::vec_map::{DequeMap, VecMap, VecSet};
+use combine::{COMBINED, Combiner, MAX_BODY_BYTES};
 use lane::LaneStep;
-use order::LiteTarget;
+use order::{LiteTarget, Sequences};
 use select_queue::{FaultyBrokers, by_hash, select_by_key, select_queue, sharding_hash};
 
 /// The producer group that sends nacked messages to the retry topic.
@@ -76,6 +79,8 @@ struct PendingSend {
     /// Whether Apache's broker would acknowledge the send and ignore a part of it.
     needs_skylark: bool,
     is_reply: bool,
+    /// Whether the message can be part of a combined request, unless the send is one-way or a step of a lane.
+    is_combinable: bool,
     /// Whether the broker may call this client back, with a reply or a transaction check. The broker finds the client
     /// by its heartbeat, which must therefore precede the message.
     expects_callback: bool,
@@ -132,9 +137,13 @@ pub(super) struct Producers {
     internal_bytes: usize,
     next: u64,
     groups: VecSet<Arc<str>>,
-    /// The round-robin position for each producer group and topic.
-    cursors: VecMap<(Arc<str>, Arc<str>), usize>,
+    /// The round-robin position of each producer group, by topic.
+    cursors: VecMap<Arc<str>, Vec<(Arc<str>, usize)>>,
     keys: UniqueKeys,
+    /// A buffer for the message ID of a plain send.
+    key: Vec<u8>,
+    combiner: Combiner,
+    sequences: Sequences,
     /// The time at which the retry backoff ends. All sends share it, so that their retries use a single connection
     /// attempt.
     retry_at: Instant,
@@ -163,6 +172,7 @@ impl PendingSend {
             batch: false,
             needs_skylark: false,
             is_reply: false,
+            is_combinable: false,
             expects_callback: false,
             flag: 0,
             sys_flag: 0,
@@ -235,6 +245,9 @@ impl Producers {
             groups,
             cursors,
             keys,
+            key: Vec::new(),
+            combiner: Combiner::default(),
+            sequences: Sequences::default(),
             retry_at: Instant(0),
             throttled_until: Instant(0),
             faulty: FaultyBrokers::default(),
@@ -254,12 +267,17 @@ impl Producers {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.sends.is_empty()
+        self.sends.is_empty() && self.combiner.plain_sends == 0
+    }
+
+    /// Returns whether polling the outputs must close a combined request.
+    pub(super) fn has_due_request(&self) -> bool {
+        self.combiner.is_due()
     }
 
     /// Returns the number of pending sends, excluding internal ones.
     pub(super) fn application_sends(&self) -> usize {
-        self.sends.len() - self.internal_sends
+        self.sends.len() - self.internal_sends + self.combiner.plain_sends
     }
 
     pub(super) fn ids(&self) -> Vec<SendId> {
@@ -293,7 +311,8 @@ impl Client {
         self.process_pending(now);
     }
 
-    /// Starts sending a message. The result arrives as `Event::Sent`.
+    /// Starts sending a message. The result arrives in an [`Event::Sent`](crate::Event::Sent) or an
+    /// [`Event::Stored`](crate::Event::Stored).
     ///
     /// # Errors
     /// Fails immediately if the message is invalid ([`ErrorKind::Usage`], [`ErrorKind::TooLarge`]), too many sends are
@@ -305,16 +324,21 @@ impl Client {
         message: OutgoingMessage,
         options: &SendOptions,
     ) -> Result<SendId, ClientError> {
+        check_message(&message, self.config.max_message_size)?;
+        self.reconnect_after_freeze(now);
+        if let Some(id) = self.send_plain(now, group, &message, options) {
+            return Ok(id);
+        }
         let send = self.prepare_send(now, group, message, None)?;
         self.start_send(now, send, options)
     }
 
     /// Takes back the buffer of a frame that the driver has written. A later send then needs no allocation for its frame.
     pub fn recycle_frame(&mut self, frame: Vec<u8>) {
-        self.connections.recycle_frame(frame);
+        self.connections.spare_buffers.put(frame);
     }
 
-    /// Validates and encodes a single message. `key` replaces the generated message ID.
+    /// Encodes a single message that has passed [`check_message`]. `key` replaces the generated message ID.
     fn prepare_send(
         &mut self,
         now: Now,
@@ -322,7 +346,6 @@ impl Client {
         message: OutgoingMessage,
         key: Option<String>,
     ) -> Result<Box<PendingSend>, ClientError> {
-        check_message(&message, self.config.max_message_size)?;
         let key = key.unwrap_or_else(|| self.producers.keys.next(now));
         let properties = message::property_string(&message, &key)?;
         let group = self.producers.group(group);
@@ -336,6 +359,10 @@ impl Client {
         send.sys_flag = message.sys_flag();
         send.expects_callback = send.sys_flag & sys_flag::TRANSACTION_PREPARED != 0
             || !send.is_reply && message.properties.contains_key(REPLY_TO_CLIENT);
+        send.is_combinable = !send.is_reply
+            && !send.expects_callback
+            && message.body.len() <= MAX_BODY_BYTES
+            && !message.properties.contains_key(WAIT);
         send.body = message.body;
         send.keys.push(key);
         Ok(send)
@@ -343,8 +370,16 @@ impl Client {
 
     /// Cancels a send, so that no event follows. A request that was already sent may still be stored.
     pub fn cancel(&mut self, now: Now, id: SendId) {
-        self.take_send(id);
+        if self.take_send(id).is_none() {
+            self.cancel_plain(id);
+        }
         self.process_pending(now);
+    }
+
+    /// Returns whether a send with a body of `len` bytes would exceed the limits on sends in flight.
+    fn is_overloaded(&self, len: usize) -> bool {
+        let sends = self.producers.application_sends();
+        sends >= self.config.max_sends || sends > 0 && self.producers.bytes + len > self.config.max_send_bytes
     }
 
     fn start_send(
@@ -370,9 +405,9 @@ impl Client {
             }
             send.hash = None;
         }
-        let sends = self.producers.application_sends();
-        let bytes = self.producers.bytes;
-        if sends >= self.config.max_sends || (sends > 0 && bytes + send.body.len() > self.config.max_send_bytes) {
+        if self.is_overloaded(send.body.len()) {
+            let sends = self.producers.application_sends();
+            let bytes = self.producers.bytes;
             return Err(ClientError::new(
                 ErrorKind::Overloaded,
                 format!(
@@ -453,8 +488,12 @@ impl Client {
         } else {
             self.producers.bytes += send.body.len();
         }
+        self.producers.sequences.insert(id, &send);
         self.producers.sends.insert(id, send);
         self.try_send(now, id);
+        if self.producers.sends.get(&id).is_some_and(|send| send.in_flight.is_none()) {
+            self.producers.sequences.mark_delayed(id);
+        }
         id
     }
 
@@ -473,7 +512,7 @@ impl Client {
 
     /// Returns `true` if a producer has sent to this topic, so its route must be kept fresh.
     pub(super) fn is_produced(&self, topic: &str) -> bool {
-        self.producers.cursors.keys().any(|(_, used)| **used == *topic)
+        self.producers.cursors.contains_key(topic)
     }
 
     /// Makes one send attempt: selects a queue and sends the request, or waits for the topic's route.
@@ -497,8 +536,13 @@ impl Client {
         // use only if it has a cursor.
         // A selection has its own cursor, because an ordinary send can follow it and would then skip every other queue.
         let is_select = matches!(send.step.as_deref(), Some(LaneStep::Select));
-        let key = (if is_select { Arc::from("") } else { send.group.clone() }, send.topic.clone());
-        let cursor = self.producers.cursors.get_or_insert_with(key, || self.random.below(u32::MAX as usize));
+        let group = if is_select { &Arc::from("") } else { &send.group };
+        let cursors = self.producers.cursors.get_or_insert_entry(&*send.topic, || (send.topic.clone(), Vec::new())).1;
+        let at = cursors.iter().position(|(name, _)| name == group).unwrap_or_else(|| {
+            cursors.push((group.clone(), self.random.below(u32::MAX as usize)));
+            cursors.len() - 1
+        });
+        let cursor = &mut cursors[at].1;
         let mut attempt_deadline = deadline;
         let queue = if let Some(queue) = &send.fixed_queue {
             Some(queue.clone())
@@ -577,20 +621,33 @@ impl Client {
             is_any_queue: send.fixed_queue.is_none() && send.hash.is_none() && send.lite.is_none(),
             body: &send.body,
         };
-        let request = if send.is_reply { Request::SendReply(request) } else { Request::Send(request) };
-        let request = send.step.as_deref().and_then(LaneStep::request).map_or(request, Request::Lane);
-        // Round up, because an attempt that timed out just before the send's deadline would be repeated.
-        let timeout = (attempt_deadline.0 - now.mono.0).div_ceil(1_000);
-        let request_id = self.connections.send_request(
-            now.mono,
-            &mut self.timers,
-            address,
-            &request,
-            send.oneway,
-            timeout,
-            Urgency::Now,
-            Purpose::Send(id),
-        );
+        let is_combinable = send.is_combinable && !send.oneway && send.step.is_none();
+        let request_id = if let Some(conn) = self.connections.combining(address).filter(|_| is_combinable) {
+            let combined = self.producers.combiner.request_for(
+                now.mono,
+                (address, conn),
+                attempt_deadline,
+                &mut self.connections.spare_buffers,
+            );
+            combined.push(id, (&send.group, &queue), &request, None);
+            COMBINED
+        } else {
+            self.producers.combiner.submit(&mut self.connections, &mut self.timers);
+            let request = if send.is_reply { Request::SendReply(request) } else { Request::Send(request) };
+            let request = send.step.as_deref().and_then(LaneStep::request).map_or(request, Request::Lane);
+            // Round up, because an attempt that timed out just before the send's deadline would be repeated.
+            let timeout = (attempt_deadline.0 - now.mono.0).div_ceil(1_000);
+            self.connections.send_request(
+                now.mono,
+                &mut self.timers,
+                address,
+                &request,
+                send.oneway,
+                timeout,
+                Urgency::Now,
+                Purpose::Send(id),
+            )
+        };
         send.in_flight = Some(request_id);
         send.sent_at = now.mono;
         send.queue = Some(queue);

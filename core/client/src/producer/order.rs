@@ -8,6 +8,8 @@
 //! - Behind a send that a rate quota has delayed, sends go one at a time, because the quota could admit a later one first.
 //! - A send is not retried once a later one may have been stored without it.
 
+use alloc::collections::VecDeque;
+
 use skylark_core::prelude::*;
 use skylark_core::record::{java_hash, properties};
 use skylark_core::time::Instant;
@@ -35,7 +37,48 @@ impl LiteTarget {
     }
 }
 
+/// Finds the pending sends of a sequence without visiting those of the others.
+#[derive(Debug, Default)]
+pub(super) struct Sequences {
+    /// A hash table of the sends that are in a sequence, each with its hash. A bucket is in the order of the IDs.
+    buckets: Vec<VecDeque<(i32, SendId)>>,
+    /// The latest send that has had to wait or to retry. All later ones are in their first attempt.
+    last_delayed: Option<SendId>,
+}
+
+impl Sequences {
+    const BUCKETS: usize = 256;
+
+    fn bucket(hash: i32) -> usize {
+        hash as usize % Self::BUCKETS
+    }
+
+    pub(super) fn insert(&mut self, id: SendId, send: &PendingSend) {
+        let Some(hash) = send.sequence_hash() else { return };
+        self.buckets.resize_with(Self::BUCKETS, VecDeque::new);
+        self.buckets[Self::bucket(hash)].push_back((hash, id));
+    }
+
+    pub(super) fn remove(&mut self, id: SendId, send: &PendingSend) {
+        let Some(bucket) = send.sequence_hash().and_then(|hash| self.buckets.get_mut(Self::bucket(hash))) else {
+            return;
+        };
+        if let Some(at) = bucket.iter().position(|(_, other)| *other == id) {
+            bucket.remove(at);
+        }
+    }
+
+    /// Records that a send is not in flight, or that its attempt has ended.
+    pub(super) fn mark_delayed(&mut self, id: SendId) {
+        self.last_delayed = self.last_delayed.max(Some(id));
+    }
+}
+
 impl PendingSend {
+    fn sequence_hash(&self) -> Option<i32> {
+        self.lite.as_ref().map(|lite| lite.hash).or(self.hash).filter(|_| self.is_in_sequence())
+    }
+
     pub(super) fn is_in_sequence(&self) -> bool {
         self.lite.is_some() || self.hash.is_some() && self.step.is_none() && self.fixed_queue.is_none()
     }
@@ -51,6 +94,20 @@ impl PendingSend {
 }
 
 impl Producers {
+    /// Iterates over the other sends in the sequence of the send `id`, in order.
+    fn others<'a>(
+        &'a self,
+        id: SendId,
+        send: &'a PendingSend,
+    ) -> impl DoubleEndedIterator<Item = (SendId, &'a PendingSend)> {
+        let hash = send.sequence_hash();
+        let bucket = hash.and_then(|hash| self.sequences.buckets.get(Sequences::bucket(hash)));
+        bucket.into_iter().flatten().filter_map(move |(other_hash, other_id)| {
+            let other = (Some(*other_hash) == hash && *other_id != id).then(|| self.sends.get(other_id))??;
+            other.shares_sequence(send).then_some((*other_id, &**other))
+        })
+    }
+
     /// Returns whether the broker of a send's last attempt is known to check predecessors and to drop repeats.
     pub(super) fn keeps_order(&self, send: &PendingSend) -> bool {
         send.is_chained()
@@ -63,19 +120,19 @@ impl Producers {
         let Some(send) = self.sends.get(&id).filter(|send| send.is_in_sequence()) else { return false };
         let mut predecessor = None;
         let mut blocker = None;
-        for (other_id, other) in
-            self.sends.iter().filter(|(other_id, other)| **other_id != id && other.shares_sequence(send))
-        {
-            let is_blocking = if *other_id > id {
-                other.in_flight.is_some()
-            } else {
-                predecessor = Some(other).filter(|other| other.is_chained()).or(predecessor);
-                other.in_flight.is_none() || other.throttled_until.is_some() || send.out_of_turn >= MAX_OUT_OF_TURN
-            };
-            if is_blocking {
-                blocker = Some(other);
-                break;
-            }
+        // If no pending send has been delayed, this one is new and all earlier ones are in flight.
+        if self.sequences.last_delayed < self.sends.keys().next().copied() {
+            predecessor = self.others(id, send).rev().map(|(_, other)| other).find(|other| other.is_chained());
+        } else {
+            blocker = self.others(id, send).find_map(|(other_id, other)| {
+                let is_blocking = if other_id > id {
+                    other.in_flight.is_some()
+                } else {
+                    predecessor = Some(other).filter(|other| other.is_chained()).or(predecessor);
+                    other.in_flight.is_none() || other.throttled_until.is_some() || send.out_of_turn >= MAX_OUT_OF_TURN
+                };
+                is_blocking.then_some(other)
+            });
         }
         let after = predecessor.and_then(|it| it.keys.first()).cloned().unwrap_or_default();
         let throttled_until = blocker.and_then(|blocker| blocker.throttled_until).map(|_| Instant(0));
@@ -97,9 +154,8 @@ impl Producers {
             return;
         }
         let Some(send) = self.sends.get(&id).filter(|send| send.is_in_sequence()) else { return };
-        let mut others = self.sends.iter().filter(|(other_id, other)| **other_id != id && other.awaits_turn);
-        if let Some((next, _)) = others.find(|(_, other)| other.shares_sequence(send)) {
-            timers.set(Instant(0), Timer::Send(*next));
+        if let Some((next, _)) = self.others(id, send).find(|(_, other)| other.awaits_turn) {
+            timers.set(Instant(0), Timer::Send(next));
         }
     }
 
@@ -109,13 +165,11 @@ impl Producers {
         if self.keeps_order(send) {
             return;
         }
-        let hash = send.hash;
-        let lite = send.lite.clone();
-        let topic = send.topic.clone();
-        for (earlier_id, earlier) in self.sends.iter_mut().take_while(|(earlier_id, _)| **earlier_id < id) {
-            if earlier.is_in_sequence() && earlier.hash == hash && earlier.lite == lite && earlier.topic == topic {
-                earlier.deadline = Instant(0);
-                timers.set(Instant(0), Timer::Send(*earlier_id));
+        let earlier: Vec<SendId> = self.others(id, send).map(|(id, _)| id).take_while(|other| *other < id).collect();
+        for id in earlier {
+            if let Some(send) = self.sends.get_mut(&id) {
+                send.deadline = Instant(0);
+                timers.set(Instant(0), Timer::Send(id));
             }
         }
     }

@@ -1,12 +1,17 @@
-//! Producer requests that follow a send: ending and checking transactions, delivering reply messages, and recalling
-//! timer messages.
+//! Producer requests other than a single send: combined sends, ending and checking transactions, delivering reply
+//! messages, and recalling timer messages.
 
 use super::macros::{Body, family};
 use crate::time::Unix;
 
 family! {
-    /// A request from or to a producer about a message that was sent earlier.
+    /// A request from or to a producer, other than a single send.
     ProducerRequest<'a> {
+        /// Stores independent messages. A client sends an empty request first, to learn whether the broker supports it.
+        Combined = SEND_COMBINED {
+            /// The sends, in the format of [`combined`](crate::wire::combined).
+            sends: Body<'a> = "",
+        },
         /// Commits or rolls back a transaction (code 37).
         EndTransaction = END_TRANSACTION {
             /// The producer group of the half message.

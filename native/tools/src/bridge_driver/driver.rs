@@ -251,7 +251,7 @@ impl Shared {
         closed: oneshot::Receiver<()>,
     ) {
         let on_drain = || self.with(|state, now| state.machine.handle_transfer(now, conn));
-        let mut writing = pin!(write_all(write, frames, on_drain, || false, |_| ()));
+        let mut writing = pin!(write_all(write, frames, on_drain, || false, || (), |_| ()));
         tokio::select! {
             () = &mut writing => return,
             _ = closed => {}
@@ -278,7 +278,7 @@ impl Shared {
             // Deliver the responses that precede a close frame. The next read finds the end of the stream.
             (len > 0 || websocket.close_code().is_none()).then_some(len)
         };
-        let on_read = |session: &Session, input: &[u8]| {
+        let on_read = |session: &Session, input: &[u8], _: &mut Vec<_>| {
             self.with(|state, now| {
                 let refusals = deliver(&mut state.machine, now, conn, session, input);
                 state.send(conn, refusals);

@@ -3,6 +3,7 @@
 mod callbacks;
 mod clients;
 mod closed_segments;
+mod combined;
 mod consumers;
 mod deployments;
 mod history;

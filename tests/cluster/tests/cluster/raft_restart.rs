@@ -16,7 +16,7 @@ use crate::replication::topic;
 
 const NODES: [usize; 3] = [1, 2, 3];
 
-fn start() -> World {
+pub(crate) fn start() -> World {
     let mut world = World::new();
     start_group(&mut world, 3);
     world.run(5000);
@@ -27,7 +27,7 @@ fn start() -> World {
     world
 }
 
-fn leader(world: &mut World) -> usize {
+pub(crate) fn leader(world: &mut World) -> usize {
     let is_leader = |id: &usize| world.nodes[*id].is_some() && world.as_broker(*id).config().role != Role::Slave;
     NODES.into_iter().find(is_leader).expect("a leader")
 }

@@ -180,6 +180,8 @@ fn user_without_policies_is_denied_by_default_sec_4() {
         "NOTIFY_CONSUMER_IDS_CHANGED",
         "CHECK_TRANSACTION_STATE",
         "PUSH_REPLY_MESSAGE_TO_CLIENT",
+        // The broker authorizes each of its sends.
+        "SEND_COMBINED",
     ];
     let mut found = allowed(&access, "alice", "s3cret!");
     found.sort_unstable();

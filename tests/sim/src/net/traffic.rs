@@ -7,8 +7,9 @@ use skylark_broker::raft_frame::{RaftEnvelope, RaftPayload};
 use skylark_core::ids::ConnId;
 use skylark_core::session::Incoming;
 use skylark_core::wire::codes::Code;
+use skylark_core::wire::combined;
 use skylark_core::wire::ha::ReplicationFrame;
-use skylark_core::wire::request::Request;
+use skylark_core::wire::request::{ProducerRequest, Request};
 
 use super::Socket;
 use crate::node::Role;
@@ -37,6 +38,9 @@ impl World {
                     Some(("bridge", if send.batch { count_records(send.body) } else { 1 }))
                 }
                 Request::Send(_) => Some(("send", 1)),
+                Request::Producer(ProducerRequest::Combined { sends }) => {
+                    Some(("send", combined::sends(sends.0).count() as _)).filter(|(_, count)| *count > 0)
+                }
                 Request::SendBack { .. } => Some(("back", 1)),
                 Request::Route { .. } => Some(("route", 1)),
                 Request::RegisterBroker(_) => Some(("register", 1)),

@@ -8,12 +8,14 @@
 use sha1::{Digest as _, Sha1};
 use twox_hash::XxHash64;
 
+use super::send::StoredSend;
 use crate::Broker;
 use crate::state::deferred::transaction::HALF_TOPIC;
-use crate::state::log::{AppendResult, Watermark};
+use crate::state::log::Watermark;
 use crate::state::put::PutError;
+use crate::state::statistics::Amount;
 use crate::state::tables::topics::RETRY;
-use skylark_core::ids::{Call, ConnId, LogPos};
+use skylark_core::ids::{ConnId, LogPos};
 use skylark_core::output::Output;
 use skylark_core::prelude::*;
 use skylark_core::record::batch::{self, BatchEntry};
@@ -24,7 +26,7 @@ use skylark_core::record::{Record, SCHEDULE_TOPIC, TIMER_TOPIC};
 use skylark_core::record::{compression, sys_flag};
 use skylark_core::time::Now;
 use skylark_core::wire::codes::Code;
-use skylark_core::wire::reply::{Dedup, Positions, Refusal, Reply, SendResponse};
+use skylark_core::wire::reply::{Dedup, Positions, Refusal, SendResponse};
 use skylark_core::wire::request::{Attempt, SendMessage};
 use skylark_store::dedup::Fingerprint;
 use skylark_store::{CacheMiss, Store};
@@ -34,27 +36,37 @@ const TRACE_PROPERTIES: [&str; 5] = ["traceparent", "tracestate", "TRACE_CONTEXT
 
 /// The hashes that identify an idempotent send.
 #[derive(Clone, Copy)]
-pub(super) struct SendHashes {
+struct SendHashes {
     key: Fingerprint,
     /// Covers the key and the content, for an unmodified client. Releases up to a8bb29c store it as the fingerprint.
     content: Option<Fingerprint>,
 }
 
 impl SendHashes {
-    pub(super) fn fingerprint(self) -> Fingerprint {
+    fn fingerprint(self) -> Fingerprint {
         self.content.map_or(self.key, |content| self.key.with_content(content))
     }
 }
 
 impl<S: Store> Broker<S> {
-    /// Returns the hashes of a send that is idempotent. `header` holds the parsed `send.properties`.
+    /// Returns the first result of a send that the log already has. Otherwise gives an idempotent send its fingerprint.
     #[inline]
-    pub(super) fn hash_send(
+    pub(super) fn deduplicate(
         &mut self,
+        now: Now,
         conn: ConnId,
         send: &SendMessage<'_>,
-        header: &SystemProperties<'_>,
-    ) -> Option<SendHashes> {
+        header: &mut SystemProperties<'_>,
+    ) -> Result<Option<StoredSend>, PutError> {
+        let Some(hashes) = self.hash_send(conn, send, header) else { return Ok(None) };
+        header.fingerprint = hashes.fingerprint().0;
+        let response = self.find_duplicate(now, send, hashes)?;
+        Ok(response.map(|response| StoredSend { response, wait: true, amount: Amount::default() }))
+    }
+
+    /// Returns the hashes of a send that is idempotent. `header` holds the parsed `send.properties`.
+    #[inline]
+    fn hash_send(&mut self, conn: ConnId, send: &SendMessage<'_>, header: &SystemProperties<'_>) -> Option<SendHashes> {
         let is_requested =
             send.attempt.is_some() || self.tables.topics.for_send(send.topic).is_some_and(|(_, rules)| rules.dedup);
         // A lane needs an entry for every send.
@@ -100,14 +112,14 @@ impl<S: Store> Broker<S> {
         }
     }
 
-    /// Responds to a send and returns `true` if the log already has its messages.
-    pub(super) fn acknowledge_duplicate(
+    /// Returns the response to a send if the log already has its messages.
+    #[inline]
+    fn find_duplicate(
         &mut self,
         now: Now,
-        call: Call,
         send: &SendMessage<'_>,
         hashes: SendHashes,
-    ) -> Result<bool, PutError> {
+    ) -> Result<Option<SendResponse>, PutError> {
         // A first attempt can only have been overtaken by its retry, whose entry is linked already.
         if send.attempt != Some(Attempt::First) {
             self.log.dedup.link();
@@ -116,13 +128,13 @@ impl<S: Store> Broker<S> {
         if let Some(content) = hashes.content {
             match self.log.dedup.latest(fingerprint) {
                 // A producer that reuses a message ID may return to earlier content on purpose.
-                Some(latest) if latest != fingerprint => return Ok(false),
+                Some(latest) if latest != fingerprint => return Ok(None),
                 Some(_) => {}
                 // The first attempt may predate an upgrade.
                 None => fingerprint = content,
             }
         }
-        let Some(at) = self.log.dedup.find(fingerprint) else { return Ok(false) };
+        let Some(at) = self.log.dedup.find(fingerprint) else { return Ok(None) };
         self.check_accepts_writes()?;
         if at >= self.log.watermark(Watermark::Written) || self.log.is_truncating() {
             return Err(PutError::WouldBlock);
@@ -136,19 +148,15 @@ impl<S: Store> Broker<S> {
                 self.out.extend(self.parked.loads.start(missing, None).map(Output::Store));
                 return Err(PutError::WouldBlock);
             }
-            _ => return Ok(false),
+            _ => return Ok(None),
         };
         // A repeat after a recall schedules the message again.
         let is_recalled = |handle: &str| self.log.dedup.find(recall_fingerprint(handle)) > Some(at);
         if send.attempt != Some(Attempt::First) && is_recalled(&response.recall_handle) {
-            return Ok(false);
+            return Ok(None);
         }
         self.statistics.duplicates += 1;
-        // The log keeps acks in log order, so the response waits for the whole log.
-        let end = self.log.end();
-        self.park_ack(now, call, &AppendResult { at: end, end, first: 0 }, true, Reply::Sent(response));
-        self.dispatch_and_ack(now);
-        Ok(true)
+        Ok(Some(response))
     }
 
     /// Returns the response to `send` if its messages are the records that start at `at`.

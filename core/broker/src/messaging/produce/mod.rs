@@ -1,5 +1,6 @@
 //! Handlers that store messages: sends, request-reply messages and recalls.
 
+mod combined;
 mod dedup;
 pub mod defaults;
 pub mod light;

@@ -27,6 +27,7 @@ const RECALL_TAG: &str = "_RECALL_TAG_";
 impl<S: Store> Broker<S> {
     pub(crate) fn handle_producer_request(&mut self, now: Now, call: Call, request: &ProducerRequest<'_>) -> Admission {
         let result = match *request {
+            ProducerRequest::Combined { sends } => return self.send_combined(now, call, sends.0),
             ProducerRequest::EndTransaction { .. } => self.end_transaction(now, call, request),
             ProducerRequest::Recall { group, topic, handle } => {
                 self.recall(now, call, group.unwrap_or_default(), topic, handle)

@@ -51,25 +51,66 @@ const MAX_BATCH: usize = 1 << 16;
 /// A wasm broker takes no part in transfers, and ignores the times of a message.
 const ACCEPTS_TRANSFERS: bool = cfg!(not(target_family = "wasm"));
 
+/// A send whose messages are in the log.
+#[derive(Debug)]
+pub(crate) struct StoredSend {
+    pub response: SendResponse,
+    /// Whether the response waits for the configured durability.
+    pub wait: bool,
+    /// What the send has added to the log. A duplicate adds nothing.
+    pub(super) amount: Amount,
+}
+
 impl<S: Store> Broker<S> {
     pub(crate) fn send(&mut self, now: Now, call: Call, send: &SendMessage<'_>) -> Admission {
-        let result = self.store(now, call, send);
-        let stored = result.as_ref().copied().unwrap_or_default();
+        let result = self.store_send(now, call, send, SystemProperties::parse(send.properties));
+        self.finish_send(now, call, result)
+    }
+
+    /// Refuses a send, or parks its response.
+    #[inline]
+    pub(crate) fn finish_send(&mut self, now: Now, call: Call, result: Result<StoredSend, PutError>) -> Admission {
+        let result = result.map(|StoredSend { response, wait, amount }| {
+            // The log keeps acks in log order, so the response to a duplicate also waits for the whole log.
+            let end = self.log.end();
+            self.park_ack(now, call, &AppendResult { at: end, end, first: 0 }, wait, Reply::Sent(response));
+            if amount.count == 0 {
+                self.dispatch_and_ack(now);
+            }
+        });
+        self.finish_put(call, result)
+    }
+
+    /// Stores the messages of a send, and charges them to the quotas. `props` holds the parsed `send.properties`.
+    #[inline]
+    pub(crate) fn store_send(
+        &mut self,
+        now: Now,
+        call: Call,
+        send: &SendMessage<'_>,
+        props: SystemProperties<'_>,
+    ) -> Result<StoredSend, PutError> {
+        let result = self.store(now, call, send, props);
+        let stored = result.as_ref().map_or_default(|stored| stored.amount);
         self.charge_send_quota(now.mono, call.conn, send.topic, stored.count, stored.bytes);
         if let Err(PutError::Refused(_)) = result {
             self.on_send_refused(call.conn, send.properties);
         }
-        self.finish_put(call, result.map(drop))
+        result
     }
 
-    /// Stores the messages of a send, and returns their count and size. A duplicate stores none.
-    fn store(&mut self, now: Now, call: Call, send: &SendMessage<'_>) -> Result<Amount, PutError> {
-        let mut props = SystemProperties::parse(send.properties);
-        if let Some(hashes) = self.hash_send(call.conn, send, &props) {
-            if self.acknowledge_duplicate(now, call, send, hashes)? {
-                return Ok(Amount::default());
-            }
-            props.fingerprint = hashes.fingerprint().0;
+    fn store(
+        &mut self,
+        now: Now,
+        call: Call,
+        send: &SendMessage<'_>,
+        mut props: SystemProperties<'_>,
+    ) -> Result<StoredSend, PutError> {
+        if let Some(reason) = self.exclusion() {
+            return Err(Refusal::new(Code::SERVICE_NOT_AVAILABLE, reason).into());
+        }
+        if let Some(duplicate) = self.deduplicate(now, call.conn, send, &mut props)? {
+            return Ok(duplicate);
         }
         self.check_not_sealed(send)?;
         self.check_writable_for(send)?;
@@ -122,7 +163,7 @@ impl<S: Store> Broker<S> {
         call: Call,
         send: &SendMessage<'_>,
         props: SystemProperties<'_>,
-    ) -> Result<Amount, PutError> {
+    ) -> Result<StoredSend, PutError> {
         if let Some((topic, properties)) = self.divert_to_dead_letters(now, call, send)? {
             let stored = self.store_single(
                 now,
@@ -184,8 +225,7 @@ impl<S: Store> Broker<S> {
         }
         // A consumer commits past a message once its retry copy is acknowledged. The copy can inherit `WAIT=false`.
         let wait = props.wait || send.reconsume_times > 0 || send.topic.starts_with(RETRY);
-        self.park_ack(now, call, &stored.log, wait, Reply::Sent(response));
-        Ok(self.account_for(now, &stored.log, 1, props.has_times))
+        Ok(StoredSend { response, wait, amount: self.account_for(now, &stored.log, 1, props.has_times) })
     }
 
     /// Appends a message to its destination queue. A delay-level, timer or half message is instead appended to the
@@ -288,7 +328,7 @@ impl<S: Store> Broker<S> {
         call: Call,
         send: &SendMessage<'_>,
         header: SystemProperties<'_>,
-    ) -> Result<Amount, PutError> {
+    ) -> Result<StoredSend, PutError> {
         let lane = header
             .has_lane
             .then(|| self.check_conditional_send(call.conn, send.properties, header.half))
@@ -366,13 +406,12 @@ impl<S: Store> Broker<S> {
         let at = Positions::Many(self.log.last_positions(count).collect());
         let response =
             SendResponse { dedup: first_outcome(send, &header), ..self.send_response(&stored, at, &destination, "") };
-        self.park_ack(now, call, &stored, true, Reply::Sent(response));
-        Ok(self.account_for(now, &stored, count as u64, has_times))
+        Ok(StoredSend { response, wait: true, amount: self.account_for(now, &stored, count as u64, has_times) })
     }
 
     /// Returns the amount that a send has stored, and keeps space free for the next ones. A transfer evicts nothing.
     #[inline]
-    fn account_for(&mut self, now: Now, stored: &AppendResult, count: u64, is_transfer: bool) -> Amount {
+    pub(super) fn account_for(&mut self, now: Now, stored: &AppendResult, count: u64, is_transfer: bool) -> Amount {
         let bytes = stored.end.0 - stored.at.0;
         if !is_transfer {
             self.log.keep_headroom(now.mono, bytes);
@@ -601,11 +640,6 @@ impl<S: Store> Broker<S> {
         wait: bool,
         mut reply: Reply<S::LogSlice>,
     ) {
-        if self.clients.subjects.hides_position
-            && let Reply::Sent(response) = &mut reply
-        {
-            response.hide_position();
-        }
         let needs_flush = wait && self.config.flush == FlushMode::Sync && !planted(Bug::AckBeforeFlush);
         let mut watermarks =
             if needs_flush { WatermarkSet::WRITTEN.with(Watermark::Flushed) } else { WatermarkSet::WRITTEN };
@@ -620,8 +654,8 @@ impl<S: Store> Broker<S> {
                 timeout_ms = self.config.slave_timeout + if self.is_semi_sync_master() { timeout_ms } else { 0 };
             }
             Some(false) => {
-                if let Reply::Sent(response) = &mut reply {
-                    response.code = Code::SLAVE_NOT_AVAILABLE;
+                if let Some((code, _)) = reply.send_status() {
+                    *code = Code::SLAVE_NOT_AVAILABLE;
                 }
             }
             None => {}

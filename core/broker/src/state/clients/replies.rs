@@ -3,7 +3,8 @@
 use skylark_core::ids::{Call, ConnId, RequestId};
 use skylark_core::machine::LinkState;
 use skylark_core::output::Output;
-use skylark_core::wire::reply::Reply;
+use skylark_core::wire::codes::request::{SEND_COMBINED, SEND_MESSAGE_V2};
+use skylark_core::wire::reply::{Refusal, Reply};
 use skylark_core::wire::request::Request;
 use skylark_core::wire::sign;
 use skylark_store::Store;
@@ -53,7 +54,17 @@ impl<S: Store> Broker<S> {
         }
         #[cfg(feature = "grpc")]
         self.on_response(call, &reply);
-        self.statistics.record_response(self.now.mono, call, reply.code());
+        if let Reply::Combined(combined) = &reply {
+            // Alerts and dashboards watch the outcomes of sends, whether or not a client combines them.
+            let send = Call { code: SEND_MESSAGE_V2, ..call };
+            let code = |result: &Result<_, Refusal>| result.as_ref().map_or_else(|it| it.code, |_| combined.code);
+            for results in combined.results.chunk_by(|a, b| code(a) == code(b)) {
+                self.statistics.record_response(self.now.mono, send, code(&results[0]), results.len() as u64);
+            }
+        } else {
+            let code = if call.code == SEND_COMBINED { SEND_MESSAGE_V2 } else { call.code };
+            self.statistics.record_response(self.now.mono, Call { code, ..call }, reply.code(), 1);
+        }
         self.out.push_back(Output::Reply { call, reply });
     }
 }

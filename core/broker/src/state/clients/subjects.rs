@@ -29,8 +29,6 @@ pub struct Subjects {
     pub pop_groups: OrdMap<Arc<str>, OrdSet<String>>,
     /// While the broker stores a token holder's send, the number of light queues that its subject may still create.
     pub creatable: Option<usize>,
-    /// Whether the broker is storing a token holder's send whose response must not reveal the traffic of others.
-    pub hides_position: bool,
     /// Connections that are closing because their access was revoked. They receive no more messages.
     pub revoked: OrdSet<ConnId>,
     /// The users and policies under which the open connections' earlier requests were permitted.

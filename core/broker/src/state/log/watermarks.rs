@@ -83,11 +83,12 @@ pub struct AckQueue<A> {
     queues: Vec<(WatermarkSet, VecDeque<Waiter<A>>)>,
     /// Pending acks whose records were removed by a log truncation.
     truncated: VecDeque<Waiter<A>>,
+    truncations: u64,
 }
 
 impl<A> Default for AckQueue<A> {
     fn default() -> Self {
-        Self { queues: Vec::new(), truncated: VecDeque::new() }
+        Self { queues: Vec::new(), truncated: VecDeque::new(), truncations: 0 }
     }
 }
 
@@ -110,6 +111,7 @@ impl<A> AckQueue<A> {
     /// Handles a truncation of the log to `end`. Fails the pending acks of all records after `end`, because other
     /// records may later occupy those positions.
     pub fn truncate(&mut self, end: LogPos) {
+        self.truncations += 1;
         for (_, queue) in &mut self.queues {
             let retained = queue.partition_point(|ack| ack.end <= end);
             self.truncated.extend(queue.drain(retained..));
@@ -133,6 +135,11 @@ impl<S: Store, A> Log<S, A> {
     /// flushed or replicated.
     pub fn is_awaited(&self, watermark: Watermark) -> bool {
         self.acks.is_awaited(watermark)
+    }
+
+    /// Returns the number of truncations since startup. A record may be gone if it has changed since the append.
+    pub fn truncations(&self) -> u64 {
+        self.acks.truncations
     }
 
     /// # Panics

@@ -13,12 +13,12 @@ use pops::HeldPop;
 use pulls::HeldPull;
 use reads::ParkedReads;
 
-use skylark_core::ids::Call;
+use skylark_core::ids::{Call, ConnId};
 use skylark_core::time::Instant;
-use skylark_core::wire::reply::Reply;
+use skylark_core::wire::reply::{Refusal, Reply, SendResponse};
 
 use crate::state::source::Source;
-use skylark_core::ordered::OrdSet;
+use skylark_core::ordered::{OrdMap, OrdSet};
 use skylark_core::prelude::*;
 use skylark_store::CacheMiss;
 
@@ -37,6 +37,8 @@ pub struct ParkedRequests<F> {
     pub dedup_loads: OrdSet<CacheMiss>,
     /// The group and the queue of each commit that waits for a load. Entries outlive their loads.
     pub commits: Vec<(String, Source, CacheMiss)>,
+    /// The combined request that blocks each connection, if some of its sends have results.
+    pub combined: OrdMap<ConnId, CombinedProgress>,
 }
 
 impl<F> Default for ParkedRequests<F> {
@@ -48,6 +50,7 @@ impl<F> Default for ParkedRequests<F> {
             loads: Loads::default(),
             dedup_loads: OrdSet::new(),
             commits: Vec::new(),
+            combined: OrdMap::new(),
         }
     }
 }
@@ -58,4 +61,16 @@ pub struct PendingAck<L> {
     pub call: Call,
     pub reply: Reply<L>,
     pub started_at: Instant,
+}
+
+/// The results of the first sends of a combined request.
+#[derive(Debug)]
+pub struct CombinedProgress {
+    /// The ID of the request.
+    pub opaque: i32,
+    /// The log's number of truncations before the first send.
+    pub truncations: u64,
+    pub results: Vec<Result<SendResponse, Refusal>>,
+    /// Whether a stored message waits for the configured durability.
+    pub wait: bool,
 }

@@ -32,14 +32,14 @@ pub struct LatencyHistogram {
 }
 
 impl LatencyHistogram {
-    /// Records a latency of `us` microseconds.
-    pub fn add(&mut self, us: u64) {
+    /// Records `count` latencies of `us` microseconds.
+    pub fn add(&mut self, us: u64, count: u32) {
         let counts = &mut self.minutes[0];
         let at = bucket_of(us.div_ceil(10));
         if counts.len() <= at {
             counts.resize(at + 1, 0);
         }
-        counts[at] = counts[at].saturating_add(1);
+        counts[at] = counts[at].saturating_add(count);
         self.max_us = self.max_us.max(us);
     }
 
@@ -120,11 +120,11 @@ mod tests {
         let mut histogram = LatencyHistogram::default();
         assert_eq!((histogram.quantile(990), histogram.max_ms()), (0, 0));
         for _ in 0..98 {
-            histogram.add(250);
+            histogram.add(250, 1);
         }
         histogram.rotate_minute();
-        histogram.add(14_000);
-        histogram.add(2_000_000);
+        histogram.add(14_000, 1);
+        histogram.add(2_000_000, 1);
         assert_eq!([500, 980, 990, 999].map(|per_mille| histogram.quantile(per_mille)), [25, 25, 1400, 200_000]);
         assert_eq!(histogram.max_ms(), 2000);
         let ranges = histogram.distribution();

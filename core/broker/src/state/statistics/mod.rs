@@ -290,7 +290,7 @@ impl Statistics {
     }
 
     /// Records the latency of a completed request.
-    pub fn record_response(&mut self, now: Instant, call: Call, code: Code) {
+    pub fn record_response(&mut self, now: Instant, call: Call, code: Code, count: u64) {
         let key = RpcKey { request_code: call.code, response_code: code, is_long_poll: call.suspended };
         if self.rpc_latency.get(self.last_rpc).is_none_or(|(last, _)| *last != key) {
             self.last_rpc =
@@ -300,7 +300,7 @@ impl Statistics {
             }
         }
         if let Some((_, histogram)) = self.rpc_latency.get_mut(self.last_rpc) {
-            histogram.add(LATENCIES, now.ms_since(call.received_at));
+            histogram.add_many(LATENCIES, count, count * now.ms_since(call.received_at));
         }
     }
 
@@ -530,7 +530,7 @@ mod tests {
         let mut statistics = Statistics::new(Now { mono: Instant(0), wall: Unix(0) });
         for code in 0..2000 {
             let call = Call { code, ..Call::new(ConnId(1), 1) };
-            statistics.record_response(Instant(0), call, Code::REQUEST_CODE_NOT_SUPPORTED);
+            statistics.record_response(Instant(0), call, Code::REQUEST_CODE_NOT_SUPPORTED, 1);
         }
         assert_eq!(statistics.rpc_latency().len(), MAX_RPC_KEYS);
     }

@@ -63,7 +63,7 @@ const PERMITTED: &str = "\
     POLLING_INFO POP_LITE_MESSAGE POP_MESSAGE PULL_MESSAGE PUSH_REPLY_MESSAGE_TO_CLIENT QUERY_ASSIGNMENT \
     QUERY_CONSUMER_OFFSET QUERY_CONSUME_QUEUE QUERY_CONSUME_TIME_SPAN QUERY_CORRECTION_OFFSET QUERY_MESSAGE \
     QUERY_SUBSCRIPTION_BY_CONSUMER QUERY_TOPICS_BY_CONSUMER QUERY_TOPIC_CONSUME_BY_WHO READ_LANE RECEIVE_DELIVERY \
-    REPORT_BRIDGE REPORT_EDGE RESUME_CHECK_HALF_MESSAGE SEARCH_OFFSET_BY_TIMESTAMP SEND_BATCH_MESSAGE SEND_MESSAGE \
+    REPORT_BRIDGE REPORT_EDGE RESUME_CHECK_HALF_MESSAGE SEARCH_OFFSET_BY_TIMESTAMP SEND_BATCH_MESSAGE SEND_COMBINED SEND_MESSAGE \
     SEND_MESSAGE_V2 SEND_REPLY_MESSAGE SEND_REPLY_MESSAGE_V2 UNLOCK_BATCH_MQ UNREGISTER_CLIENT UNREGISTER_EDGE \
     UPDATE_AND_CREATE_SUBSCRIPTIONGROUP UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST UPDATE_AND_GET_GROUP_FORBIDDEN \
     UPDATE_CONSUMER_OFFSET VIEW_MESSAGE_BY_ID";
@@ -210,7 +210,11 @@ impl Scene {
             });
             o.int("version", 479);
         });
-        let body = if code == rc::SEND_BATCH_MESSAGE { batch_of(&[&properties]) } else { body(code, aim, lite).into() };
+        let body = match code {
+            rc::SEND_BATCH_MESSAGE => batch_of(&[&properties]),
+            rc::SEND_COMBINED => crate::tests::combined::body_of(&[message(topic, &properties, b"x")]),
+            _ => body(code, aim, lite).into(),
+        };
         let lengths = [4 + header.len() + body.len(), header.len()].map(|len| (len as u32).to_be_bytes());
         [&lengths.concat()[..], &header, &body].concat()
     }

@@ -59,9 +59,18 @@ struct Run {
     taken: AtomicU64,
     /// The number of measured messages that senders have taken.
     measured: AtomicU64,
-    /// The number of sends that wait for their results.
-    in_flight: AtomicU64,
+    /// The number of sends that the end of the run has abandoned.
+    unanswered: AtomicU64,
     report: Mutex<BenchReport>,
+}
+
+/// Counts a send if its task is aborted.
+struct Unanswered<'a>(&'a AtomicU64);
+
+impl Drop for Unanswered<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
 }
 
 impl Load {
@@ -137,7 +146,7 @@ impl Load {
         tokio::join!(senders.shutdown(), receivers.shutdown());
         let mut report = std::mem::take(&mut *run.report());
         report.ending = ending;
-        report.unanswered = run.in_flight.load(Ordering::Relaxed);
+        report.unanswered = run.unanswered.load(Ordering::Relaxed);
         report
     }
 
@@ -212,22 +221,27 @@ fn pace(run: &Run, schedule: Schedule) {
 }
 
 async fn send(run: Arc<Run>, producer: Producer) {
-    while let Some(due) = run.next_due().await {
-        let mut message = run.template.clone();
-        if run.has_consumers {
-            message = message.property(DUE_PROPERTY, ((due - run.start).as_nanos() as u64).to_string());
-        }
-        run.in_flight.fetch_add(1, Ordering::Relaxed);
-        let result = producer.send(message).await;
-        run.in_flight.fetch_sub(1, Ordering::Relaxed);
-        let now = Instant::now();
+    let mut now = Instant::now();
+    loop {
+        // The wait is boxed, because thousands of these tasks must fit in the CPU's cache.
+        let due = if let Some(schedule) = run.schedule {
+            Box::pin(run.next_scheduled(schedule)).await
+        } else {
+            run.next(now)
+        };
+        let Some(due) = due else { return };
+        let unanswered = Unanswered(&run.unanswered);
+        let result = producer.send(run.message(due)).await;
+        std::mem::forget(unanswered);
+        now = Instant::now();
         let measured = (due >= run.measure_from).then(|| (now - due, now - run.measure_from));
         match result {
             Ok(_) => run.report().record_send(measured),
             Err(error) => {
                 run.report().record_error("send", &error, is_permanent(&error));
                 // An error can be immediate, and must not turn this loop into a busy loop.
-                tokio::time::sleep(Duration::from_millis(1)).await;
+                Box::pin(tokio::time::sleep(Duration::from_millis(1))).await;
+                now = Instant::now();
             }
         }
     }
@@ -272,7 +286,7 @@ impl Run {
             permits: Semaphore::new(0),
             taken: AtomicU64::new(0),
             measured: AtomicU64::new(0),
-            in_flight: AtomicU64::new(0),
+            unanswered: AtomicU64::new(0),
             report,
         }
     }
@@ -287,15 +301,23 @@ impl Run {
         Some(self.schedule?.requests_in(until - self.start).saturating_add(self.count.unwrap_or(0)))
     }
 
+    fn message(&self, due: Instant) -> OutgoingMessage {
+        let message = self.template.clone();
+        if !self.has_consumers {
+            return message;
+        }
+        message.property(DUE_PROPERTY, ((due - self.start).as_nanos() as u64).to_string())
+    }
+
+    /// Returns the due time of the next message of a run without a schedule, or `None` at the end of the run.
+    fn next(&self, now: Instant) -> Option<Instant> {
+        let is_counted_out = |count| now >= self.measure_from && self.measured.fetch_add(1, Ordering::Relaxed) >= count;
+        let is_over = self.end.is_some_and(|end| now >= end) || self.count.is_some_and(is_counted_out);
+        (!is_over).then_some(now)
+    }
+
     /// Waits until the next message is due and returns its due time, or returns `None` at the end of the run.
-    async fn next_due(&self) -> Option<Instant> {
-        let Some(schedule) = self.schedule else {
-            let now = Instant::now();
-            let is_counted_out =
-                |count| now >= self.measure_from && self.measured.fetch_add(1, Ordering::Relaxed) >= count;
-            let is_over = self.end.is_some_and(|end| now >= end) || self.count.is_some_and(is_counted_out);
-            return (!is_over).then_some(now);
-        };
+    async fn next_scheduled(&self, schedule: Schedule) -> Option<Instant> {
         self.permits.acquire().await.ok()?.forget();
         if self.end.is_some_and(|end| Instant::now() >= end + SCHEDULE_GRACE) {
             self.permits.close();

@@ -17,6 +17,7 @@ use skylark_core::wire::body::{
     ClusterInfo, ConsumeStats, ConsumerIds, DelayTable, GroupTable, KeyValues, OffsetTable, RaftMeta, TopicConfigTable,
     TopicList, TopicRoute, TopicStats, catalog, connections, heartbeat, kv, lane, lite, pop, register,
 };
+use skylark_core::wire::combined;
 use skylark_core::wire::frame::{Frames, MAX_FRAME};
 use skylark_core::wire::request::{Auth, Body, Request};
 use skylark_core::wire::response::Response;
@@ -68,6 +69,9 @@ pub(crate) fn read_frames(mut bytes: Vec<u8>) {
 }
 
 pub(crate) fn read_bodies(bytes: &[u8]) {
+    combined::sends(bytes).for_each(sink);
+    let mut results = bytes;
+    std::iter::from_fn(|| combined::read_outcome(&mut results)).for_each(sink);
     sink(TopicRoute::decode(bytes));
     sink(ClusterInfo::decode(bytes));
     sink(TopicList::decode(bytes));

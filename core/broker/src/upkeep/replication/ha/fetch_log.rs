@@ -36,7 +36,7 @@ impl<S: Store> Broker<S> {
     pub(crate) fn check_slave_allows(&self, request: &Request<'_>) -> Result<(), Refusal> {
         if let Some(reason) = self.exclusion()
             && match request {
-                Request::Send(_) | Request::Pull(_) | Request::Pop(_) | Request::Lite(Lite::Receive { .. }) => true,
+                Request::Pull(_) | Request::Pop(_) | Request::Lite(Lite::Receive { .. }) => true,
                 #[cfg(feature = "grpc")]
                 Request::Delivery(_) => true,
                 _ => false,
