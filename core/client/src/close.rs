@@ -7,7 +7,7 @@ use skylark_core::wire::request::Request;
 use super::connections::Urgency;
 use super::error::{ClientError, ErrorKind};
 use super::timers::Timer;
-use super::{Client, ConsumerId, Event, Purpose};
+use super::{Client, ConsumerId, Event, IS_RAW_ONLY, Purpose};
 
 /// Timeout for a graceful shutdown, in ms. It leaves time for in-flight sends to finish and for one more request after
 /// them.
@@ -67,7 +67,9 @@ impl Client {
 
     fn finish_close(&mut self, now: Now) {
         self.closing = Some(CloseState::Closed);
-        self.abandon_combined(now);
+        if !IS_RAW_ONLY {
+            self.abandon_combined(now);
+        }
         for id in self.producers.ids() {
             self.finish_send(now, id, Err(closed_error()));
         }

@@ -377,6 +377,7 @@ impl Client {
             Purpose::SyncLite(assign) => self.on_lite_synced(now, assign, Err(error)),
             Purpose::Route { topic, default, attempt } => self.on_route_failed(now, topic, default, attempt, &error),
             Purpose::Send(id) => self.on_send_failed(now, id, error, was_sent),
+            Purpose::Combined(_) if IS_RAW_ONLY => {}
             Purpose::Combined(number) => self.on_combined_failed(now, number, &error, was_sent),
             Purpose::IdentifyBroker(id, _) => self.on_identify_failed(now, id, error),
             Purpose::Heartbeat { address, version } => self.heartbeats.on_failed(&address, version),
@@ -613,6 +614,7 @@ impl Machine for Client {
         while let Some(timer) = self.timers.pop(now.mono) {
             match timer {
                 Timer::Requests => {
+                    self.submit_combined();
                     for request_id in self.connections.expired(now.mono) {
                         if let Some(address) = self.connections.on_request_timeout(now.mono, request_id) {
                             self.on_connection_lost(now, &address);

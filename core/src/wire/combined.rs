@@ -74,6 +74,20 @@ pub fn sends(body: &[u8]) -> Sends<'_> {
     Sends { rest: body, len: body.len(), group: "", topic: "" }
 }
 
+/// Returns the number of sends in a request's body, up to [`MAX_SENDS`]. It does not validate them.
+pub fn count(mut body: &[u8]) -> usize {
+    let mut skip = || {
+        let [options, .., p0, p1, b0, b1, b2, b3] = take::<HEADER_LEN>(&mut body)?;
+        for _ in 0..2 * u8::from(options & HAS_DESTINATION != 0) + u8::from(options & HAS_PREDECESSOR != 0) {
+            let [len] = take(&mut body)?;
+            body.split_off(..usize::from(len))?;
+        }
+        body.split_off(..usize::from(u16::from_be_bytes([p0, p1])))?;
+        body.split_off(..u32::from_be_bytes([b0, b1, b2, b3]) as usize).map(drop)
+    };
+    core::iter::from_fn(&mut skip).take(MAX_SENDS).count()
+}
+
 /// The iterator of [`sends`].
 #[derive(Clone, Debug)]
 pub struct Sends<'a> {
@@ -266,6 +280,7 @@ mod tests {
         let second = SendMessage { attempt: None, after: None, is_any_queue: false, ..send };
         write_send(&second, false, &mut body);
         assert_eq!(sends(&body).collect::<Vec<_>>(), [Ok(send), Ok(second)]);
+        assert_eq!([count(&body), count(&body[..body.len() - 1])], [2, 1]);
     }
 
     #[test]

@@ -24,9 +24,9 @@ use crate::connections::{Connections, FailedRequest, SpareBuffers, Urgency};
 use crate::error::ClientError;
 use crate::message::{self, DEDUP, HALF, MessageQueue, OutgoingMessage, REPLY, SHARD_BY, WAIT};
 use crate::request_reply::REPLY_TO_CLIENT;
-use crate::timers::Timers;
+use crate::timers::{Timer, Timers};
 use crate::vec_map::DequeMap;
-use crate::{Client, Purpose, SendId, SendOptions};
+use crate::{Client, IS_RAW_ONLY, Purpose, SendId, SendOptions};
 
 /// [`PendingSend::in_flight`](super::PendingSend) of a send in a combined request. No request has this ID, so canceling the
 /// send leaves the request to the others.
@@ -224,7 +224,11 @@ impl Client {
     /// Returns the connection of a combined request that has opened since the last call. After [`Self::hold_requests`], the
     /// driver must call [`Self::close_requests`] as soon as it can write to that connection.
     pub fn poll_open_request(&mut self) -> Option<ConnId> {
-        self.producers.combiner.open.iter_mut().find_map(|request| request.unreported.take())
+        let Combiner { open, full, .. } = &mut self.producers.combiner;
+        let request = full.iter_mut().chain(open).find(|request| request.unreported.is_some())?;
+        // The connection may never take the request.
+        self.timers.set_sooner(request.deadline, Timer::Requests);
+        request.unreported.take()
     }
 
     /// Hands the combined requests to their connections.
@@ -235,7 +239,9 @@ impl Client {
 
     /// Like [`Self::close_requests`], but leaves failures to the caller's `process_pending`.
     pub(crate) fn submit_combined(&mut self) {
-        self.producers.combiner.submit(&mut self.connections, &mut self.timers);
+        if !IS_RAW_ONLY {
+            self.producers.combiner.submit(&mut self.connections, &mut self.timers);
+        }
     }
 
     /// Asks a broker that has stored a send whether it takes combined requests. A client that sends one message at a time

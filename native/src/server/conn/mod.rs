@@ -10,6 +10,7 @@
 //! - Memory grows with the bytes received, not with the announced frame length (SEC-8).
 //! - Every buffer is charged to the connection's [`Reservation`] (SEC-7, SEC-10).
 
+mod in_flight;
 mod read_buffer;
 pub(super) mod token;
 
@@ -40,6 +41,7 @@ use crate::server::mailbox::{Mailbox, Outbound, Signals};
 use crate::server::traits::{Admission, ServerMachine, take_log_slices};
 use crate::server::write_buffer::{MAX_IO_SLICES, WriteBuffer};
 use crate::tls::Socket;
+use in_flight::InFlight;
 use read_buffer::ReadBuffer;
 use token::TokenState;
 
@@ -49,8 +51,6 @@ const MIN_BUFFER_BYTES: usize = 4 << 10;
 const MAX_READ_BYTES: usize = 256 << 10;
 /// Reading pauses while at least this many bytes are queued for the peer.
 const MAX_UNSENT_BYTES: usize = 1 << 20;
-/// Reading pauses while at least this many requests are in flight.
-const MAX_IN_FLIGHT: usize = 16_384;
 /// Maximum number of extra socket reads before a pending log flush starts. After a batch of acks, a pipelining producer
 /// often sends its next messages in several socket writes. The extra reads let one flush cover all those messages.
 const MAX_PREFLUSH_READS: u8 = 4;
@@ -104,8 +104,7 @@ pub(crate) struct Connection<M: ServerMachine> {
     frames: Frames,
     outbound: Vec<Outbound<M::LogSlice>>,
     out: WriteBuffer<M::LogSlice>,
-    /// Number of submitted requests that have no response yet.
-    in_flight: usize,
+    in_flight: InFlight,
     closing: bool,
     /// Whether this connection has submitted requests but postponed their I/O, to batch it with that of other
     /// connections. If so, it must still call [`Engine::drain_batched`].
@@ -165,7 +164,7 @@ impl<M: ServerMachine> Connection<M> {
             frames: Frames::default(),
             outbound: Vec::new(),
             out: WriteBuffer::default(),
-            in_flight: 0,
+            in_flight: InFlight::default(),
             closing: false,
             drain_deferred: false,
             last_iteration: 0,
@@ -329,7 +328,7 @@ impl<M: ServerMachine> Connection<M> {
         !self.closing
             && self.frames.count == 0
             && self.out.len() < MAX_UNSENT_BYTES
-            && self.in_flight < MAX_IN_FLIGHT
+            && !self.in_flight.is_full()
             && self.forwarder.as_deref().is_none_or(SendForwarder::has_space)
     }
 
@@ -467,16 +466,17 @@ impl<M: ServerMachine> Connection<M> {
                             }
                         }
                         large_response = request.has_large_response();
+                        let weight = InFlight::weight(&request);
                         if let (Request::Authenticate { .. }, Some(token)) = (&request, session.token()) {
                             direct.push(Outbound::Reply(call, token.response(now.wall)));
                         } else if let Admission::WouldBlock = machine.handle_request(now, call, request) {
                             frames.blocked = true;
                             return true;
                         }
-                        *in_flight += usize::from(!call.oneway);
+                        in_flight.on_request(&call, weight);
                     }
                     Some(Incoming::Refused(call, refusal)) if !call.oneway => {
-                        *in_flight += 1;
+                        in_flight.on_request(&call, 1);
                         direct.push(Outbound::Reply(call, Reply::Refused(refusal)));
                     }
                     Some(Incoming::Response(request_id, response)) => {
@@ -542,7 +542,7 @@ impl<M: ServerMachine> Connection<M> {
                 Outbound::Frame(frame) => self.out.push_encoded(|out| out.extend_from_slice(frame)),
                 Outbound::Reply(call, reply) => {
                     if !reply.is_partial() {
-                        self.in_flight = self.in_flight.saturating_sub(1);
+                        self.in_flight.on_response(call);
                         self.token.on_response(call);
                     }
                     self.out.push_encoded(|out| encode::reply(call, reply, out));

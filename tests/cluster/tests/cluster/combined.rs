@@ -188,3 +188,17 @@ fn closing_waits_for_an_open_request() {
     assert!(finish(&mut world, &ids).iter().all(|outcome| outcome.0.is_ok()));
     assert!(world.as_client(client).is_closed());
 }
+
+#[test]
+fn held_request_does_not_outlive_its_deadline() {
+    let (mut world, client) = single_broker();
+    world.run(10_000);
+    world.as_client(client).hold_requests();
+    world.stalled_flush = Some(1);
+    let ids = start(&mut world, client, [plain(0)]);
+    assert!(world.as_client(client).poll_open_request().is_some());
+    world.run(2_900);
+    assert_eq!(send_requests(&world), []);
+    world.run(200);
+    assert_eq!(finish(&mut world, &ids)[0].0.as_ref().map_err(|error| error.kind), Err(ErrorKind::Timeout));
+}

@@ -128,7 +128,7 @@ impl<S: Store> Broker<S> {
         let mut progress = blocked.unwrap_or_else(|| CombinedProgress {
             opaque: call.opaque,
             truncations,
-            results: Vec::with_capacity((body.len() / 128).min(MAX_SENDS)),
+            results: Vec::with_capacity(combined::count(body)),
             wait: false,
         });
         if progress.truncations != truncations {
@@ -162,7 +162,11 @@ impl<S: Store> Broker<S> {
                 }
             }
         }
-        let CombinedProgress { results, wait, .. } = progress;
+        let CombinedProgress { mut results, wait, .. } = progress;
+        // No driver counts a one-way request as in flight, so its results must not wait in memory.
+        if call.oneway {
+            results = Vec::new();
+        }
         let has_stored = results.iter().any(Result::is_ok);
         let response =
             CombinedResponse { code: Code::SUCCESS, host: self.config.host, trace_on: self.config.trace_on, results };
