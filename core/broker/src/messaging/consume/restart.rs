@@ -64,6 +64,8 @@ pub(super) struct PositionCheck {
     pub needs_previous: bool,
     /// The offset and store time of the consumer's last message.
     last: Option<(i64, Unix)>,
+    /// Whether `age_ms` shows that the consumer obtained the position before the latest restart.
+    predates_restart: bool,
     /// The time since the consumer obtained the position, in ms.
     age_ms: i64,
     /// The offsets that the position skips if their messages were stored after the restart.
@@ -105,6 +107,7 @@ impl<S: Store> Broker<S> {
             offset,
             needs_previous,
             last,
+            predates_restart: last_read.is_some() && start.is_some(),
             age_ms,
             unverified,
             before_last,
@@ -205,7 +208,17 @@ impl<S: Store> Broker<S> {
     /// Returns the first offset below a position that new messages have reused, or will, or that a forgotten pop had.
     pub(super) fn first_reused(&self, source: &Source, check: &mut PositionCheck) -> Result<Option<i64>, CacheMiss> {
         self.search_restart(source, &mut check.unverified)?;
-        let first = (check.unverified.start as i64).min(check.forgotten.unwrap_or(i64::MAX));
+        let mut first = (check.unverified.start as i64).min(check.forgotten.unwrap_or(i64::MAX));
+        let obtained_at = Unix(self.now.wall.0.saturating_sub(check.age_ms));
+        // A consumer knows no store time for a corrupt record that it has skipped. A rebuild of the queues can reuse that
+        // record's offset, also in an earlier run of the broker.
+        let known_end = check.last.map_or(0, |(last, _)| last.saturating_add(1));
+        if check.predates_restart
+            && known_end < check.offset
+            && self.stored_before(source, check.offset)? > Some(obtained_at)
+        {
+            first = first.min(self.first_stored_after(source, obtained_at, &mut check.probes)?.max(known_end));
+        }
         let since_restart = Some(first).filter(|first| *first < check.offset);
         let Some((last @ 0.., stored)) = check.last else { return Ok(since_restart) };
         let found = self.stored_before(source, last.saturating_add(1))?.or_else(|| match source {
@@ -224,13 +237,17 @@ impl<S: Store> Broker<S> {
         // A clock jump can falsify both the time since the restart and the order of store times.
         self.search_restart(source, &mut check.before_last)?;
         // If the clock was set back, new messages seem older than the lost one, but not older than the position.
-        let newer = Unix(stored.0.min(self.now.wall.0.saturating_sub(check.age_ms)).saturating_add(1));
-        let first_newer = match source {
-            Source::Queue(topic, id) => self.log.offset_at((*topic, *id), newer, Boundary::Lower, &mut check.probes)?,
-            Source::Light(name) => self.search_light(name, newer, Boundary::Lower)? as i64,
-        };
+        let first_newer = self.first_stored_after(source, stored.min(obtained_at), &mut check.probes)?;
         let reused = first_newer.min(check.before_last.start as i64).min(since_restart.unwrap_or(last));
         Ok(Some(reused.min(check.after_restore.unwrap_or(reused))))
+    }
+
+    fn first_stored_after(&self, source: &Source, time: Unix, probes: &mut Probes) -> Result<i64, CacheMiss> {
+        let newer = Unix(time.0.saturating_add(1));
+        match source {
+            Source::Queue(topic, id) => self.log.offset_at((*topic, *id), newer, Boundary::Lower, probes),
+            Source::Light(name) => Ok(self.search_light(name, newer, Boundary::Lower)? as i64),
+        }
     }
 
     /// Returns the store time in the record of a lite message. Its entry has a later one if the record's time is out of

@@ -57,7 +57,7 @@ pub(crate) struct StoredSend {
     pub response: SendResponse,
     /// Whether the response waits for the configured durability.
     pub wait: bool,
-    /// What the send has added to the log. A duplicate adds nothing.
+    /// The amount that the send has added to the log. A duplicate adds nothing.
     pub(super) amount: Amount,
 }
 
