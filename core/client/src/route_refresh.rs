@@ -176,7 +176,7 @@ impl Client {
                 "topic '{topic}' has no writable queue; check that the topic and its brokers have write permission"
             );
             for id in waiting {
-                self.finish_send(now, id, Err(ClientError::new(ErrorKind::NoRoute, message.clone())));
+                self.fail_sequence(now, id, &ClientError::new(ErrorKind::NoRoute, message.clone()));
             }
         } else {
             for id in waiting {
@@ -209,7 +209,7 @@ impl Client {
             } else if awaits_broker || matches!(error.kind, ErrorKind::NoNameServer | ErrorKind::Token) {
                 self.on_send_failed(now, id, error.clone(), false);
             } else {
-                self.finish_send(now, id, Err(error.clone()));
+                self.fail_sequence(now, id, error);
             }
         }
         self.on_topic_unavailable(now, topic, error);

@@ -213,7 +213,7 @@ impl CombinedResponse {
     }
 }
 
-/// Where a message of a combined request is stored.
+/// The position of a stored message of a combined request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
     pub queue_id: i32,

@@ -292,7 +292,7 @@ export interface SendResult {
   readonly offsetMessageId: string;
   /** The queue. */
   readonly queue: QueueRef;
-  /** The message's number in the queue. */
+  /** The message's number in the queue. A delayed or transactional message gets another one when it is delivered. */
   readonly offset: bigint;
   /** What `recall` takes the message back with, if it waits for its time and the broker allows that (`recallMessageEnable`). */
   readonly recallHandle?: string;

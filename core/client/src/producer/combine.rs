@@ -56,7 +56,7 @@ pub(super) struct Entry {
     pub(super) plain: Option<PlainSend>,
 }
 
-/// What a plain send needs besides its bytes in the request.
+/// The state of a plain send, besides its bytes in the request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PlainSend {
     /// The offsets in [`CombinedRequest::body`] and [`CombinedRequest::keys`].

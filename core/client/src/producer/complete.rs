@@ -245,9 +245,20 @@ impl Client {
         let Some(send) = self.producers.sends.get_mut(&id) else { return };
         let mut error = send.error.take().unwrap_or_else(|| timeout_error(send));
         if send.failures > 1 {
-            error.message = format!("after {} attempts: {error}", send.failures);
+            let doubt = if send.pinned_until.is_some() { ", of which one may have stored the message" } else { "" };
+            error.message = format!("after {} attempts{doubt}: {error}", send.failures);
         }
         self.finish_send(now, id, Err(error));
+    }
+
+    /// Fails a send whose topic has no usable route, and the sends that wait behind it. Each would otherwise look the route
+    /// up again, until the last ones time out.
+    pub(crate) fn fail_sequence(&mut self, now: Now, id: SendId, error: &ClientError) {
+        let mut next = Some(id);
+        while let Some(id) = next {
+            next = self.producers.next_waiter(id);
+            self.finish_send(now, id, Err(error.clone()));
+        }
     }
 
     pub(crate) fn finish_send(&mut self, now: Now, id: SendId, result: Result<Vec<SendResult>, ClientError>) {

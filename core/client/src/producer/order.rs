@@ -153,10 +153,14 @@ impl Producers {
         if !self.may_have_waiters {
             return;
         }
-        let Some(send) = self.sends.get(&id).filter(|send| send.is_in_sequence()) else { return };
-        if let Some((next, _)) = self.others(id, send).find(|(_, other)| other.awaits_turn) {
+        if let Some(next) = self.next_waiter(id) {
             timers.set(Instant(0), Timer::Send(next));
         }
+    }
+
+    /// Returns the first send that waits for its turn in the sequence of the send `id`.
+    pub(super) fn next_waiter(&self, id: SendId) -> Option<SendId> {
+        self.others(id, self.sends.get(&id)?).find(|(_, other)| other.awaits_turn).map(|(next, _)| next)
     }
 
     /// Ends the retries of the earlier sends of the same sequence, because the send `id` may have been stored without them.

@@ -198,7 +198,23 @@ fn held_request_does_not_outlive_its_deadline() {
     let ids = start(&mut world, client, [plain(0)]);
     assert!(world.as_client(client).poll_open_request().is_some());
     world.run(2_900);
-    assert_eq!(send_requests(&world), []);
+    assert!(send_requests(&world).is_empty());
     world.run(200);
     assert_eq!(finish(&mut world, &ids)[0].0.as_ref().map_err(|error| error.kind), Err(ErrorKind::Timeout));
+}
+
+#[test]
+fn sends_of_one_key_share_the_failed_lookup_of_their_route() {
+    let mut world = World::new();
+    let names = [world.namesrv()];
+    world.broker(&names, |config| config.auto_create_topic = false);
+    world.run(1_000);
+    let client = world.client(&names);
+    world.frames.clear();
+    let ids = start(&mut world, client, (0..200).map(|number| plain(number).by("key")));
+    world.run(100);
+    assert!(
+        finish(&mut world, &ids).iter().all(|it| it.0.as_ref().is_err_and(|error| error.kind == ErrorKind::NoRoute))
+    );
+    assert!(world.frames.iter().filter(|frame| frame.0 == client).count() <= 2, "{:?}", world.frames);
 }
