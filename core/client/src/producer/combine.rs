@@ -1,7 +1,7 @@
 //! Combines the sends to one broker into [one request](skylark_core::wire::combined).
 //!
 //! A broker has at most one *open* request, which collects sends until the driver can write. A *plain* send has no key,
-//! chosen queue or callback. Its first attempt exists only as an entry of that request, and gets a [`PendingSend`] only if
+//! chosen queue or callback. Its first attempt exists only as an entry of that request, and gets a `PendingSend` only if
 //! it does not simply succeed. Any other send has one from the start, so the rules for order and retries apply unchanged.
 //!
 //! Invariants:

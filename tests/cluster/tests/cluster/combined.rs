@@ -78,7 +78,7 @@ fn burst_is_one_request_and_spreads_over_the_queues() {
         Event::Messages { batch, .. } => Some(batch),
         _ => None,
     });
-    let received: Vec<_> = batches.flatten().map(|message| message.to_message()).collect();
+    let received: Vec<_> = batches.flatten().map(skylark_client_core::Received::to_message).collect();
     for (number, sent) in results.iter().enumerate() {
         let message = received.iter().find(|message| message.message_id == sent.message_id).expect("received");
         assert_eq!(message.text(), Some(&*number.to_string()));
