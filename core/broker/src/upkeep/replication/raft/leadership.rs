@@ -53,6 +53,8 @@ impl<S: Store> Broker<S> {
         self.history.own_from = self.log.end();
         // A first attempt may still arrive here, although the former leader has stored its retry.
         self.log.dedup.link();
+        // A member with an outdated route may have claimed a queue here, and released it at the former leader.
+        (self.clients.claims, self.clients.pullers) = Default::default();
         node.table_sync = TableSync::Idle;
         if core::mem::take(&mut node.meta.tables_outdated) {
             // No node with intact tables could win the election, so the group continues with this node's tables.
