@@ -184,7 +184,9 @@ impl World {
             self.combine_writes(|world| {
                 for index in 0..count {
                     let (number, mut message) = world.new_message(topic, flags);
-                    if number % INVALID_EVERY == 0 && (1..count - 1).contains(&index) && flags.0 == 0 {
+                    // Only an application that also fails messages sends invalid ones, so the Lab's does not.
+                    let may_be_invalid = world.plan.cluster.nack > 0 && flags.0 == 0;
+                    if may_be_invalid && number % INVALID_EVERY == 0 && (1..count - 1).contains(&index) {
                         message = message.property("TIMER_DELAY_MS", "soon");
                     }
                     world.submit_send(node, vec![(number, message)], &options, false);
