@@ -8,8 +8,9 @@
 //! [`World::run`] is the entry point. The network is in `net`, client behavior in `workload`, and the checks in
 //! `oracle`.
 
-// The Lab does not include the admin commands.
+mod apache_producer;
 mod combined;
+// The Lab does not include the admin commands.
 #[cfg(not(target_arch = "wasm32"))]
 mod commands;
 mod disks;
@@ -28,7 +29,7 @@ use skylark_core::output::{Output, Resync};
 use skylark_core::session::Incoming;
 use skylark_core::time::Now;
 use skylark_core::wire::reply::Reply;
-use skylark_core::wire::request::{Attempt, ProducerRequest, Request};
+use skylark_core::wire::request::{ProducerRequest, Request};
 use skylark_store::{StoreCompletion, StoreRequest};
 
 use crate::catalog::{CatalogRun, FIRST_CHANGE};
@@ -554,8 +555,9 @@ impl World {
     pub fn handle_incoming(&mut self, node: usize, conn: ConnId, incoming: Incoming<'_>) -> bool {
         let now = self.nodes[node].now(self.time);
         match incoming {
-            Incoming::Request(call, mut request) => {
-                self.imitate_apache_producer(node, &mut request);
+            Incoming::Request(call, request) => {
+                let mut body = Vec::new();
+                let request = self.imitate_apache_producer(node, request, &mut body);
                 if let Request::Producer(ProducerRequest::Combined { sends }) = request {
                     self.observe_combined_request(node, &call, sends.0);
                 }
@@ -600,17 +602,6 @@ impl World {
             self.observe_edge_reply(node, call, reply);
         } else {
             self.check_reply(node, call, reply);
-        }
-    }
-
-    /// Removes the request for deduplication from a send to a topic with `message.dedup`.
-    fn imitate_apache_producer(&mut self, node: usize, request: &mut Request<'_>) {
-        if let (Request::Send(send), Some(Machine::Broker(broker, _))) = (request, &self.nodes[node].machine)
-            && let Some(config) = broker.topic_config(send.topic)
-            && config.attributes.iter().any(|(name, _)| name == "message.dedup")
-            && send.attempt.take() == Some(Attempt::Repeated)
-        {
-            self.cover("retry to a topic with message.dedup");
         }
     }
 
