@@ -201,10 +201,16 @@ pub(super) async fn resend(cluster: &Cluster, args: Args<'_>, report: &Function)
     };
     let progress = ResendProgress::default();
     let mut resending = pin!(cluster.resend(&selections, None, &progress));
-    poll_fn(|context| {
+    let report = || {
         let stop = report.call2(&JsValue::NULL, &(progress.total() as f64).into(), &(selected as f64).into());
         progress.stop.set(stop.is_ok_and(|stop| stop.is_truthy()));
-        resending.as_mut().poll(context)
+    };
+    poll_fn(|context| {
+        // The first call learns of a cancellation. The second reports what this poll has resent.
+        report();
+        let poll = resending.as_mut().poll(context);
+        report();
+        poll
     })
     .await;
     let unrecorded = progress.unrecorded.take().into_iter().map(|Unrecorded { broker, queue, offsets }| {
