@@ -36,6 +36,7 @@ mod delivery;
 mod driver;
 mod events;
 mod inbox;
+mod pending_send;
 mod producer;
 mod run;
 mod send_waiters;

@@ -14,10 +14,12 @@ use skylark_core::time::Now;
 use skylark_core::wire::body::QueueData;
 use skylark_core::wire::body::placement::WRITE;
 use skylark_core::wire::codes::Code;
-use tokio::sync::{SemaphorePermit, oneshot};
+use tokio::sync::oneshot;
+use tokio::task::coop;
 
 use crate::admin::Admin;
 use crate::driver::{Handle, Shared, seed};
+use crate::pending_send::PendingSend;
 use crate::send_waiters::{Completion, SendOutcome};
 use crate::shutdown::AcceptedSend;
 
@@ -28,49 +30,12 @@ pub struct Producer {
     group: Arc<str>,
 }
 
-/// An in-flight send, which resolves to its outcome. Dropping it earlier cancels the send.
-struct PendingSend<'s> {
-    shared: &'s Arc<Shared>,
-    id: SendId,
-    state: PollState,
-    _permit: Option<SemaphorePermit<'s>>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum PollState {
-    /// The send has registered the waker of its task, which the first poll therefore need not do.
-    Started,
-    Waiting,
-    Done,
-}
-
-impl Future for PendingSend<'_> {
-    type Output = Completion;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Completion> {
-        if std::mem::replace(&mut self.state, PollState::Waiting) == PollState::Started {
-            return Poll::Pending;
-        }
-        let Some(completion) = self.shared.inspect(|state| state.sends.poll(self.id, cx.waker())) else {
-            return Poll::Pending;
-        };
-        self.state = PollState::Done;
-        Poll::Ready(completion)
-    }
-}
-
-impl Drop for PendingSend<'_> {
-    fn drop(&mut self) {
-        if self.state == PollState::Done {
-            return;
-        }
-        self.shared.with(|state, now| {
-            if state.sends.remove(self.id) {
-                state.machine.cancel(now, self.id);
-                self.shared.send_gate.notify();
-            }
-        });
-    }
+/// The progress of [`Producer::send`].
+enum SendStage<'p> {
+    New(OutgoingMessage),
+    Started(PendingSend<'p>),
+    /// The send could not start at once, because `max_sends` are in flight or its task must yield.
+    Queued(Pin<Box<dyn Future<Output = Result<SendResult, ClientError>> + Send + 'p>>),
 }
 
 impl Producer {
@@ -87,17 +52,19 @@ impl Producer {
     /// # Errors
     /// See [`ErrorKind`]. After [`ErrorKind::Timeout`] or [`ErrorKind::Connect`], the message may or may not have been
     /// stored.
-    pub async fn send(&self, message: OutgoingMessage) -> Result<SendResult, ClientError> {
-        // This does not call `send_one`. Each nested future holds another copy of the message, and with thousands of
-        // sends in flight, the size of the future decides how many of them fit in the CPU's cache.
-        let accepted = self.accept()?;
-        let permit = self.permit().await;
-        let waker = current_waker().await;
-        let start = |machine: &mut Client, now| machine.send(now, &self.group, message, &SendOptions::default());
-        match self.start_send(accepted, permit, waker, start)?.await {
-            Completion::Stored(receipts, index) => Ok(receipts.result(index)),
-            Completion::Other(outcome) => (*outcome)?.0.pop().ok_or_else(closed_error),
-        }
+    pub fn send(&self, message: OutgoingMessage) -> impl Future<Output = Result<SendResult, ClientError>> + Send {
+        // An `async fn` would hold several copies of the message. With thousands of sends in flight, the size of the
+        // future decides how many of them fit in the CPU's cache.
+        let mut stage = SendStage::New(message);
+        poll_fn(move |cx| {
+            loop {
+                match &mut stage {
+                    SendStage::New(message) => stage = self.start_or_queue(std::mem::take(message), cx)?,
+                    SendStage::Started(pending) => return Pin::new(pending).poll(cx).map(only_result),
+                    SendStage::Queued(queued) => return queued.as_mut().poll(cx),
+                }
+            }
+        })
     }
 
     /// Like [`Self::send`], but with custom options.
@@ -315,6 +282,22 @@ impl Producer {
         self.handle.shared.send_gate.accept()
     }
 
+    #[inline]
+    fn start_or_queue(&self, message: OutgoingMessage, cx: &mut Context<'_>) -> Result<SendStage<'_>, ClientError> {
+        let accepted = self.accept()?;
+        if let Poll::Ready(budget) = coop::poll_proceed(cx)
+            && let Ok(permit) = self.handle.send_permits.try_acquire()
+        {
+            budget.made_progress();
+            let start = |machine: &mut Client, now| machine.send(now, &self.group, message, &SendOptions::default());
+            let waker = cx.waker().clone();
+            return PendingSend::start(&self.handle.shared, accepted, Some(permit), waker, start)
+                .map(SendStage::Started);
+        }
+        let send = async move { Ok(self.send_one(accepted, message, &SendOptions::default()).await?.0) };
+        Ok(SendStage::Queued(Box::pin(send)))
+    }
+
     /// Sends one message, and returns its result, its recall handle and the outcome of its deduplication.
     async fn send_one(
         &self,
@@ -332,40 +315,15 @@ impl Producer {
         accepted: AcceptedSend<'_>,
         start: impl FnOnce(&mut Client, Now) -> Result<SendId, ClientError>,
     ) -> SendOutcome {
-        let permit = self.permit().await;
-        let pending = self.start_send(accepted, permit, current_waker().await, start)?;
+        // A loop of sends that fail at once must still yield.
+        coop::consume_budget().await;
+        // The semaphore is never closed.
+        let permit = self.handle.send_permits.acquire().await.ok();
+        let pending = PendingSend::start(&self.handle.shared, accepted, permit, current_waker().await, start)?;
         match pending.await {
             Completion::Stored(receipts, index) => Ok((vec![receipts.result(index)], (String::new(), None))),
             Completion::Other(outcome) => *outcome,
         }
-    }
-
-    /// Waits until fewer than `max_sends` sends are in flight. The semaphore is never closed.
-    async fn permit(&self) -> Option<SemaphorePermit<'_>> {
-        // A loop of sends that fail at once must still yield.
-        tokio::task::coop::consume_budget().await;
-        let permits = &self.handle.send_permits;
-        // The wait is boxed to keep the future of a send small.
-        if let Ok(permit) = permits.try_acquire() { Some(permit) } else { Box::pin(permits.acquire()).await.ok() }
-    }
-
-    /// Starts a send of the task that `waker` wakes. That task must await the result at once.
-    fn start_send<'s>(
-        &'s self,
-        accepted: AcceptedSend<'_>,
-        permit: Option<SemaphorePermit<'s>>,
-        waker: Waker,
-        start: impl FnOnce(&mut Client, Now) -> Result<SendId, ClientError>,
-    ) -> Result<PendingSend<'s>, ClientError> {
-        let shared = &self.handle.shared;
-        let id = shared.with(|state, now| {
-            let id = start(&mut state.machine, now)?;
-            state.sends.insert(id, waker);
-            Ok::<_, ClientError>(id)
-        })?;
-        // From here on, a shutdown waits for the entry in `sends`, which is removed even if the future is not polled.
-        drop(accepted);
-        Ok(PendingSend { shared, id, state: PollState::Started, _permit: permit })
     }
 }
 
@@ -443,6 +401,15 @@ impl Drop for Transaction {
     }
 }
 
+/// Returns the result of a send of one message.
+#[inline]
+fn only_result(completion: Completion) -> Result<SendResult, ClientError> {
+    match completion {
+        Completion::Stored(receipts, index) => Ok(receipts.result(index)),
+        Completion::Other(outcome) => (*outcome)?.0.pop().ok_or_else(closed_error),
+    }
+}
+
 /// Returns the waker of the calling task, without yielding.
 fn current_waker() -> impl Future<Output = Waker> {
     poll_fn(|cx| Poll::Ready(cx.waker().clone()))
@@ -450,4 +417,17 @@ fn current_waker() -> impl Future<Output = Waker> {
 
 fn closed_error() -> ClientError {
     ClientError::new(ErrorKind::Closed, "the client closed before the send completed")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn future_of_a_send_holds_one_copy_of_its_message() {
+        fn size_of_result<'p, F>(_: impl FnOnce(&'p Producer, OutgoingMessage) -> F) -> usize {
+            size_of::<F>()
+        }
+        assert!(size_of_result(Producer::send) <= size_of::<OutgoingMessage>() + 2 * size_of::<usize>());
+    }
 }

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use futures::future::{join_all, try_join_all};
 use skylark_client::{
-    Client, ClientError, Code, Consumer, ConsumerEvent, ErrorKind, MessageQueue, OutgoingMessage, Producer, StartFrom,
+    Client, ClientError, Code, Consumer, ConsumerEvent, ErrorKind, MessageQueue, OutgoingMessage, Producer, SendResult,
+    StartFrom,
 };
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -220,29 +221,23 @@ fn pace(run: &Run, schedule: Schedule) {
     }
 }
 
+/// Keeps one send in flight. Thousands of these tasks must fit in the CPU's cache, so each holds little across a send.
 async fn send(run: Arc<Run>, producer: Producer) {
     let mut now = Instant::now();
     loop {
-        // The wait is boxed, because thousands of these tasks must fit in the CPU's cache.
-        let due = if let Some(schedule) = run.schedule {
-            Box::pin(run.next_scheduled(schedule)).await
-        } else {
-            run.next(now)
+        let Some(due) = (if run.schedule.is_some() { Box::pin(run.next_scheduled()).await } else { run.next(now) })
+        else {
+            return;
         };
-        let Some(due) = due else { return };
         let unanswered = Unanswered(&run.unanswered);
-        let result = producer.send(run.message(due)).await;
+        let acknowledged_at = run.record_send(due, producer.send(run.message(due)).await);
         std::mem::forget(unanswered);
-        now = Instant::now();
-        let measured = (due >= run.measure_from).then(|| (now - due, now - run.measure_from));
-        match result {
-            Ok(_) => run.report().record_send(measured),
-            Err(error) => {
-                run.report().record_error("send", &error, is_permanent(&error));
-                // An error can be immediate, and must not turn this loop into a busy loop.
-                Box::pin(tokio::time::sleep(Duration::from_millis(1))).await;
-                now = Instant::now();
-            }
+        if let Some(at) = acknowledged_at {
+            now = at;
+        } else {
+            // An error can be immediate, and must not turn this loop into a busy loop.
+            Box::pin(tokio::time::sleep(Duration::from_millis(1))).await;
+            now = Instant::now();
         }
     }
 }
@@ -317,7 +312,7 @@ impl Run {
     }
 
     /// Waits until the next message is due and returns its due time, or returns `None` at the end of the run.
-    async fn next_scheduled(&self, schedule: Schedule) -> Option<Instant> {
+    async fn next_scheduled(&self) -> Option<Instant> {
         self.permits.acquire().await.ok()?.forget();
         if self.end.is_some_and(|end| Instant::now() >= end + SCHEDULE_GRACE) {
             self.permits.close();
@@ -327,7 +322,15 @@ impl Run {
         if Some(number + 1) == self.scheduled_total() {
             self.permits.close();
         }
-        Some(schedule.due(number))
+        Some(self.schedule?.due(number))
+    }
+
+    /// Records the result of a send, and returns the current time if it has succeeded.
+    fn record_send(&self, due: Instant, result: Result<SendResult, ClientError>) -> Option<Instant> {
+        result.map_err(|error| self.report().record_error("send", &error, is_permanent(&error))).ok()?;
+        let now = Instant::now();
+        self.report().record_send((due >= self.measure_from).then(|| (now - due, now - self.measure_from)));
+        Some(now)
     }
 
     fn finish_sending(&self) {
