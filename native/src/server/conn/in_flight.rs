@@ -9,6 +9,8 @@ use skylark_core::wire::request::{ProducerRequest, Request};
 
 /// Reading pauses while the requests in flight have at least this weight.
 const MAX_WEIGHT: usize = 16_384;
+/// With less in flight, a client's requests arrive together, and a flush on another thread only adds two wakeups.
+const DEEP_WEIGHT: usize = 512;
 
 #[derive(Debug, Default)]
 pub(super) struct InFlight {
@@ -29,6 +31,11 @@ impl InFlight {
 
     pub(super) fn is_full(&self) -> bool {
         self.weight >= MAX_WEIGHT
+    }
+
+    /// Returns whether the client probably sends more while the log is flushed.
+    pub(super) fn is_deep(&self) -> bool {
+        self.weight >= DEEP_WEIGHT
     }
 
     pub(super) fn on_request(&mut self, call: &Call, weight: usize) {
@@ -55,8 +62,9 @@ mod tests {
     fn each_send_of_a_combined_request_counts() {
         let call = |id| Call { code: SEND_COMBINED, ..Call::new(ConnId(1), id) };
         let mut in_flight = InFlight::default();
+        assert!(!in_flight.is_deep());
         (0..16).for_each(|id| in_flight.on_request(&call(id), 1024));
-        assert!(in_flight.is_full());
+        assert!(in_flight.is_deep() && in_flight.is_full());
         in_flight.on_response(&call(7));
         assert_eq!((in_flight.is_full(), in_flight.weight), (false, 15 * 1024));
     }

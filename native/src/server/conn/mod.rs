@@ -496,7 +496,8 @@ impl<M: ServerMachine> Connection<M> {
         });
         self.flush = self.flush.take().or(effects.flush);
         self.preflush_bytes = if self.flush.is_some() { self.preflush_bytes + self.frames.bytes } else { 0 };
-        if let Some(flush) = self.flush.take_if(|_| self.preflush_bytes >= MAX_PREFLUSH_BYTES) {
+        let expects_more = self.preflush_bytes >= MAX_PREFLUSH_BYTES || self.in_flight.is_deep();
+        if let Some(flush) = self.flush.take_if(|_| expects_more) {
             self.preflush_reads = 0;
             self.preflush_bytes = 0;
             self.engine.enqueue_flush(flush);
