@@ -82,6 +82,9 @@ struct Args {
     /// Minimize a failing plan and print it. Use with --replay or --plan.
     #[arg(long, requires = "one")]
     shrink: bool,
+    /// Write the plan to this file before it runs. Use with --replay.
+    #[arg(long, value_name = "FILE", requires = "replay")]
+    save: Option<PathBuf>,
     /// Run every seed twice and check that the outcomes match (SIM-1).
     #[arg(long, conflicts_with = "planted")]
     twice: bool,
@@ -189,6 +192,9 @@ fn run_one(args: &Args) -> Result<(), String> {
         }
         (None, seed) => args.plan_for_seed(seed.unwrap_or(0)),
     };
+    if let Some(path) = &args.save {
+        fs::write(path, plan.to_string()).map_err(|e| format!("cannot write {}: {e}", path.display()))?;
+    }
     let outcome = run_plan(plan.clone(), args.trace);
     if args.twice && run_plan(plan.clone(), args.trace) != outcome {
         return Err("SIM-1: two runs differ".into());
