@@ -15,10 +15,6 @@ use skylark_core::wire::reply::Refusal;
 use skylark_store::{Store, Table};
 
 use crate::Broker;
-#[cfg(feature = "raft")]
-use crate::state::replication::raft::change::Change;
-#[cfg(feature = "raft")]
-use crate::state::replication::raft::pending::Row;
 use crate::state::saved_settings::live_setting;
 
 impl<S: Store> Broker<S> {
@@ -42,7 +38,7 @@ impl<S: Store> Broker<S> {
             #[cfg(feature = "raft")]
             if self.is_raft_node() {
                 let leader = self.replication.leader_state().ok_or_else(crate::state::refusals::not_master)?;
-                leader.put(Row::Setting(key.clone()), Change::Setting { key, value, version });
+                leader.put_setting(key, value, version);
                 continue;
             }
             changed.extend(self.apply_setting(key, &value, version));

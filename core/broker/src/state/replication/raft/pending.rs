@@ -65,6 +65,8 @@ pub struct LeaderState {
     rows: OrdMap<Row, Option<Change>>,
     /// The changed offsets of each [`Row::InFlight`].
     in_flight: OrdMap<GroupQueue, OrdSet<i64>>,
+    /// The latest change of each setting in this term. The broker's own settings lack it until it is committed.
+    settings: OrdMap<String, Change>,
     /// The encoded changes for the next entry.
     pub payload: Vec<u8>,
     /// Earliest time at which changes that no client waits for get an entry of their own.
@@ -92,6 +94,7 @@ impl LeaderState {
             committed,
             rows,
             in_flight,
+            settings: OrdMap::new(),
             payload: Vec::new(),
             propose_at: now,
             proposals: VecDeque::new(),
@@ -109,6 +112,13 @@ impl LeaderState {
     /// Queues a row that is not in the broker's tables, with its value.
     pub fn put(&mut self, row: Row, change: Change) {
         self.rows.insert(row, Some(change));
+    }
+
+    /// Queues the change of a setting.
+    pub fn put_setting(&mut self, key: String, value: String, version: u64) {
+        let change = Change::Setting { key: key.clone(), value, version };
+        self.put(Row::Setting(key.clone()), change.clone());
+        self.settings.insert(key, change);
     }
 
     /// Queues a row unless a newer value is already queued.
@@ -143,7 +153,7 @@ impl LeaderState {
         }
     }
 
-    /// Queues every row of `tables` as a snapshot.
+    /// Queues every row of `tables`, and the settings that have changed in this term, as a snapshot.
     pub fn mark_all(&mut self, tables: &Tables) {
         self.put(Row::SnapshotStart, Change::SnapshotStart);
         tables.deleted.names().for_each(|topic| self.mark_deleted(tables, topic));
@@ -165,6 +175,10 @@ impl LeaderState {
             tables.catalog.all_rows().for_each(|row| self.mark(Row::Catalog(Some((row.kind, row.name.clone())))));
         }
         self.mark_in_flight(tables.offsets.in_flight_offsets());
+        // A node that catches up can skip the entry of a change that is not committed yet.
+        for (key, change) in self.settings.iter() {
+            self.rows.insert(Row::Setting(key.clone()), Some(change.clone()));
+        }
         self.put(Row::SnapshotEnd, Change::SnapshotEnd);
     }
 
