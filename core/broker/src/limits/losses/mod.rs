@@ -18,6 +18,7 @@ use skylark_core::wire::reply::Reply;
 use skylark_store::consume_queue::TopicKey;
 use skylark_store::{Store, Table};
 
+use crate::state::deferred::transaction::{self, HALF_TOPIC};
 use crate::state::history::events::EventKind;
 use crate::state::tables::topics::RETRY;
 use crate::{Broker, HandlerResult};
@@ -111,9 +112,16 @@ impl<S: Store> Broker<S> {
         let is_missing = if loss.is_history.is_some() {
             !self.has_source_parts()
         } else {
-            loss.at > self.log.last_dispatched_at().0
+            loss.at > self.log.last_dispatched_at().0 || self.lacks_open_transaction()
         };
         loss.cause == LossCause::Promotion.name() && is_missing
+    }
+
+    /// Returns whether the log has lost the half message of the oldest open transaction. No time bounds its resolution.
+    fn lacks_open_transaction(&self) -> bool {
+        let queues = self.log.queues();
+        let first_open = self.tables.offsets.get(transaction::GROUP, HALF_TOPIC, 0).unwrap_or(0) as u64;
+        queues.topic_key(HALF_TOPIC).is_some_and(|key| first_open < queues.bounds(key, 0).min)
     }
 
     /// Restores the list, and reports the losses of a promotion or of a deletion that a crash has interrupted.
