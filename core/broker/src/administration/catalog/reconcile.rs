@@ -56,7 +56,9 @@ impl Step<'_> {
         if holder.is_joining.is_some() && !is_exempt {
             return false;
         }
-        if is_definite && new.written_at != old.map_or(0, |old| old.written_at) {
+        // Two owners whose clocks are behind a row's time give their changes the same time.
+        let times = |row: &Row| (row.written_at, row.restricted_at);
+        if is_definite && times(new) != old.map_or((0, 0), times) {
             return true;
         }
         match (new.entry(broker), old) {
@@ -104,6 +106,13 @@ mod tests {
             ("a new item", None, row(1, Some("x")), "own", [true, true]),
             ("a cluster-wide change", x(), row(2, Some("y")), "own", [true, true]),
             ("a cluster-wide write of the same value", x(), row(2, Some("x")), "own", [true, true]),
+            (
+                "another owner's lockout at the same time",
+                x(),
+                Row { restricted_at: 1, ..reported(0) },
+                "x",
+                [true, true],
+            ),
             ("a cluster-wide deletion", x(), deleted(), "own", [true, true]),
             ("a row without a value", None, row(0, None), "own", [false, false]),
             ("an unchanged row", x(), row(1, Some("x")), "own", [false, false]),
