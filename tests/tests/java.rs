@@ -89,6 +89,8 @@ fn send_and_consume(client: &JavaClient, version: &str, headers: &str) {
     let common = ["--namesrv", &server.namesrv, "--group", "tests-all", "--tags", SUBSCRIBED];
     let arguments = [&["both", "--prefix", "all", "--count", &count, "--expect", &total], common.as_slice()].concat();
     let (succeeded, reports) = client.start(tmp.path(), &arguments).finish();
+    // Only the client's warnings show whether a retried send or a repeated pull has caused a duplicate.
+    eprintln!("{}", std::fs::read_to_string(tmp.join("rocketmq_client.log")).unwrap_or_default());
     let client_info = find_report(&reports, "client", "kind", "client");
     assert_eq!((&client_info["version"], &client_info["serialize"]), (&version.into(), &headers.into()));
     for mode in MODES {

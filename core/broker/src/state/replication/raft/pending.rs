@@ -176,7 +176,7 @@ impl LeaderState {
         }
         self.mark_in_flight(tables.offsets.in_flight_offsets());
         // A node that catches up can skip the entry of a change that is not committed yet.
-        for (key, change) in self.settings.iter() {
+        for (key, change) in &self.settings {
             self.rows.insert(Row::Setting(key.clone()), Some(change.clone()));
         }
         self.put(Row::SnapshotEnd, Change::SnapshotEnd);
