@@ -286,6 +286,10 @@ impl NameServer {
         let yields = self.yields_to(&request);
         if yields && !request.rows.is_empty() {
             self.catalogs.copies.remove(cluster);
+            // The replacements have no rows of this catalog yet, so they lack the topics that it has for them.
+            let others =
+                self.catalogs.followers.iter_mut().filter(|(other, it)| **other != conn && it.cluster == *cluster);
+            others.for_each(|(_, follower)| follower.version = 0);
         } else if yields {
             response.stamp.head = head.clone();
             return Ok(Some(seal::seal(secret.as_ref(), response.encode())));
