@@ -83,6 +83,12 @@ impl Ledger {
         self.reported.contains_key(&key) || self.uncounted.contains_key(&key)
     }
 
+    /// Returns whether retention deleted the record at `position` while `group` had no offset in its topic.
+    pub fn was_trimmed_before_subscription(&self, broker: usize, position: u64, group: &str) -> bool {
+        let mut copies = self.copies.values().flatten().filter(|it| it.broker == broker && it.range.start == position);
+        copies.any(|copy| copy.trimmed_for.as_ref().is_some_and(|groups| !groups.contains(group)))
+    }
+
     fn copies_of(&self, acked: &ReportedPosition) -> &[StoredCopy] {
         self.bodies.get(&acked.key).map_or(&[], |body| &self.copies[body])
     }

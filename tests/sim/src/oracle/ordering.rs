@@ -45,12 +45,14 @@ impl Oracle {
             return Err(("ORD-4", format!("group {group} received {description}")));
         }
         // A group skips a message that its master has deleted, and can replay it from a slave or a backup that kept it.
-        // Retention must have reported that deletion. A topic's deletion needs no report.
+        // Retention must have reported that deletion, if the group had an offset. A topic's deletion needs no report.
         let has_report = self.ledger.has_report(queue.broker, topic_name(queue.topic), group_name(group));
         let was_deleted = self.ledger.replaced_logs.contains(&queue.broker)
             && self.seen.get(&queue_pos).is_some_and(|it| {
+                let was_not_owed =
+                    || self.ledger.was_trimmed_before_subscription(queue.broker, it.position, &group_name(group));
                 self.is_destroyed(queue_pos, it.position)
-                    || has_report && self.is_deleted_or_corrupt(queue_pos, it.position)
+                    || self.is_deleted_or_corrupt(queue_pos, it.position) && (has_report || was_not_owed())
             });
         let after = delivery_order.range(queue_pos..=queue.at(u64::MAX)).next();
         if let Some((after, later)) = after.filter(|_| !was_deleted) {
