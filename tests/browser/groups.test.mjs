@@ -243,9 +243,11 @@ test("resending all dead letters shows progress, can be canceled, and continues 
   const released = new Promise((resolve) => {
     release = resolve;
   });
+  // The two brokers have a socket each, and share the count.
+  let sent = 0;
   await slow.page.routeWebSocket(/./, (socket) => {
     const upstream = socket.connectToServer();
-    let [queue, sent] = [Promise.resolve(), 0];
+    let queue = Promise.resolve();
     socket.onMessage((data) => {
       const isHeld = data.includes('"code":36,') && sent++ > 0;
       queue = queue.then(() => isHeld && released).then(() => upstream.send(data));

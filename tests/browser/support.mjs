@@ -13,7 +13,7 @@ import { extname, join, resolve } from "node:path";
 import { createServer } from "node:http";
 import { createServer as createListener, connect as dial } from "node:net";
 import { createInterface } from "node:readline";
-import { after, before, test } from "node:test";
+import { after, afterEach, before, test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
 import { chromium } from "playwright-core";
@@ -34,6 +34,15 @@ const children = new Set();
 const killChildren = () => children.forEach((child) => child.kill("SIGKILL"));
 after(() => void setTimeout(killChildren, 20_000).unref());
 process.on("exit", killChildren);
+
+/** The faults of each open page. A failed test reports them with the page's text, which a timeout alone does not explain. */
+const openPages = new Map();
+afterEach(async (t) => {
+  for (const [page, faults] of t.error ? openPages : []) {
+    const text = await page.locator("body").innerText({ timeout: 2000 }).catch(String);
+    t.diagnostic(JSON.stringify({ failed: t.name, url: page.url(), faults: faults.slice(-5), text: text.slice(0, 1000) }));
+  }
+});
 
 /** Asks `ready` every 20 ms until it gives something true. */
 export async function waitFor(what, ready, ms = 20_000) {
@@ -339,6 +348,8 @@ export async function openPage(browser, address, options = {}) {
   const context = await browser.newContext({ serviceWorkers: "block", locale: "en-US", colorScheme: "light", viewport: { width: 1280, height: 860 }, ...options });
   const page = await context.newPage();
   const faults = [];
+  openPages.set(page, faults);
+  page.on("close", () => openPages.delete(page));
   page.on("pageerror", (error) => faults.push(`exception: ${error.message}`));
   page.on("console", (message) => message.type() === "error" && faults.push(`console: ${message.text()}`));
   await page.addInitScript(() => {
