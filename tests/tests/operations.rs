@@ -53,6 +53,13 @@ fn wait_for_marks(cluster: &Cluster, node: usize, count: usize) {
     });
 }
 
+/// Returns the end of the log that `broker` has served, according to the saved catalog of node 0.
+fn marked_end(cluster: &Cluster, broker: &str) -> Option<u64> {
+    let row = marks(cluster, 0)?;
+    let entry = row["brokers"].as_array()?.iter().find(|entry| entry["broker"] == broker)?;
+    serde_json::from_str::<Value>(entry["value"].as_str()?).ok()?["end"].as_u64()
+}
+
 fn marks(cluster: &Cluster, node: usize) -> Option<Value> {
     let file: Value = serde_json::from_slice(&fs::read(cluster.store(node).join("config/catalog.json")).ok()?).ok()?;
     file["rows"].as_array()?.iter().find(|row| row["name"] == "rmq_sys_STORES").cloned()
@@ -142,6 +149,7 @@ fn restore_is_a_loss_only_if_the_archive_lacks_messages() {
         transfer("import");
         std::fs::copy(&users, store.join("config/users.json")).expect("copy the users");
     };
+    let archived_end = marked_end(&cluster, "broker-1");
     cluster.stop(1);
     transfer("export");
     move_store(&cluster, "n1", "first");
@@ -150,6 +158,10 @@ fn restore_is_a_loss_only_if_the_archive_lacks_messages() {
     cluster.start(1);
     operator.settled(3);
     operator.run("produce orders 5 6");
+    // A restored broker sends marks only after it has saved its tables.
+    wait_for("the mark of the new message", TIMEOUT, || {
+        (marked_end(&cluster, "broker-1") > archived_end).then_some(())
+    });
     wait_for_status(&operator.0, INNER, 0, &[]);
 
     cluster.stop(1);

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use skylark_client_core::{OutgoingMessage, SendOptions, StartFrom, SubscribeOptions};
-use skylark_core::testing::topic_config;
+use skylark_core::output::ServerEvent;
+use skylark_core::testing::{message, topic_config};
 use skylark_core::wire::reply::Reply;
 use skylark_core::wire::request::{Admin, Body, Request};
 use skylark_core::wire::types::TopicConfig;
@@ -122,4 +123,32 @@ fn trace_on_turns_tracing_off_and_on() {
         world.run(10_000);
         assert_eq!(world.as_broker(1).topic_config("RMQ_SYS_TRACE_TOPIC").is_some(), is_on);
     }
+}
+
+/// CAT-6.
+#[test]
+fn shutdown_sends_the_last_mark_although_an_exchange_is_unanswered() {
+    let mut world = World::new();
+    world.namesrv();
+    let start = |world: &mut World| {
+        world.broker(&[0], |config| {
+            config.name = "broker-1".into();
+            config.follows_catalog = true;
+        });
+        world.run(10_000);
+    };
+    start(&mut world);
+    change(&mut world, 1, Request::UpdateTopic { config: topic_config("T", 1) });
+    let namesrv = world.nodes[0].take();
+    for body in [b"1", b"2"] {
+        world.request(1, Request::Send(message("T", "", body)));
+    }
+    world.nodes[0] = namesrv;
+    world.stop(1);
+    world.settle();
+    world.kill(1);
+
+    start(&mut world);
+    let events = &world.server_events;
+    assert!(events.iter().any(|event| matches!(event, ServerEvent::MessagesLost(_))), "{events:?}");
 }

@@ -75,6 +75,8 @@ impl<S: Store> Broker<S> {
     /// Sends the NameServers a last mark before a shutdown.
     pub(crate) fn flush_store_mark(&mut self) {
         self.catalog.store.mark_at = self.now.mono;
+        // A broker that stops starts no exchange, so the mark cannot wait for a response.
+        self.catalog.links.iter_mut().for_each(|link| link.pending = None);
         self.drive_catalog();
     }
 }
