@@ -1,6 +1,7 @@
 //! Reads kept records by offset, position, time and key, through a cache of indexes and record bytes.
 
 use alloc::collections::VecDeque;
+use core::cell::Cell;
 use core::ops::{Range, RangeInclusive};
 
 use skylark_core::ids::{LogPos, QueueOffset};
@@ -29,16 +30,22 @@ const MAX_SEARCHES: usize = 1024;
 struct Loaded {
     id: PartId,
     /// `None` if the stored index is corrupt.
-    index: Option<PartIndex>,
+    index: Option<Box<PartIndex>>,
     /// Ranges of the part, each with its offset.
     windows: Vec<(usize, Vec<u8>)>,
     bytes: usize,
+    /// The cache's number of loads at the last load from this part.
+    loaded_at: u64,
 }
 
-/// The loaded parts, ordered by their last load.
+/// The loaded parts. The one with the oldest load is evicted first.
 #[derive(Debug, Default)]
 pub(super) struct PartCache {
-    parts: VecDeque<Loaded>,
+    /// Ordered by their first positions, and then by ID.
+    parts: Vec<Loaded>,
+    load_count: u64,
+    /// The part in which a reader has last looked up entries, and so will probably read a record.
+    last_indexed: Cell<PartId>,
     bytes: usize,
     /// The size limit, if it is not the default.
     max_bytes: Option<usize>,
@@ -49,9 +56,25 @@ pub(super) struct PartCache {
 }
 
 impl PartCache {
+    /// Returns the index at which a part is, or else belongs.
+    fn position(&self, id: PartId) -> Result<usize, usize> {
+        self.parts.binary_search_by_key(&(id.from, id), |loaded| (loaded.id.from, loaded.id))
+    }
+
+    fn get(&self, id: PartId) -> Option<&Loaded> {
+        self.parts.get(self.position(id).ok()?)
+    }
+
+    /// Returns the parts that may have a record at `at`, the most probable first.
+    fn candidates(&self, at: LogPos) -> impl Iterator<Item = &Loaded> {
+        let earlier = &self.parts[..self.parts.partition_point(|loaded| loaded.id.from <= at)];
+        self.get(self.last_indexed.get()).into_iter().chain(earlier.iter().rev())
+    }
+
     fn take(&mut self, id: PartId) -> Option<Loaded> {
-        let index = self.parts.iter().rposition(|loaded| loaded.id == id)?;
-        self.parts.remove(index).inspect(|loaded| self.bytes -= loaded.bytes)
+        let loaded = self.parts.remove(self.position(id).ok()?);
+        self.bytes -= loaded.bytes;
+        Some(loaded)
     }
 
     pub fn forget(&mut self, id: PartId) {
@@ -64,11 +87,14 @@ impl PartCache {
         loaded.bytes = PART_OVERHEAD + index + loaded.windows.iter().map(|(_, bytes)| bytes.len()).sum::<usize>();
         self.bytes += loaded.bytes;
         while self.bytes > self.max_bytes.unwrap_or(CACHE_BYTES)
-            && let Some(oldest) = self.parts.pop_front()
+            && let Some(oldest) = self.parts.iter().min_by_key(|loaded| loaded.loaded_at)
         {
-            self.bytes -= oldest.bytes;
+            self.take(oldest.id);
         }
-        self.parts.push_back(loaded);
+        self.load_count += 1;
+        loaded.loaded_at = self.load_count;
+        let (Ok(index) | Err(index)) = self.position(loaded.id);
+        self.parts.insert(index, loaded);
     }
 }
 
@@ -108,9 +134,9 @@ impl Kept {
     }
 
     fn index(&self, part: &Part, purpose: Purpose) -> Result<&PartIndex, CacheMiss> {
-        let loaded = self.cache.parts.iter().rfind(|loaded| loaded.id == part.id);
-        let loaded = loaded.ok_or_else(|| miss(part.id, part.index.clone(), purpose))?;
-        loaded.index.as_ref().ok_or_else(|| rebuild_miss(part.id))
+        let loaded = self.cache.get(part.id).ok_or_else(|| miss(part.id, part.index.clone(), purpose))?;
+        self.cache.last_indexed.set(part.id);
+        loaded.index.as_deref().ok_or_else(|| rebuild_miss(part.id))
     }
 
     /// Caches the result of a load. If the part was rebuilt or is intact again, returns its new header, which the caller
@@ -148,7 +174,8 @@ impl Kept {
                 let index =
                     bytes.get(header.index.clone()).and_then(|bytes| PartIndex::decode(bytes, header.index.end));
                 rebuilt = Some(Header { is_corrupt, ..header });
-                Loaded { id, index: Some(index.unwrap_or_default()), windows: [(0, bytes)].into(), bytes: 0 }
+                let index = Some(Box::new(index.unwrap_or_default()));
+                Loaded { id, index, windows: [(0, bytes)].into(), ..Loaded::default() }
             }
             (Purpose::Records, loaded) => {
                 let mut loaded = loaded?;
@@ -157,7 +184,7 @@ impl Kept {
             }
             (_, loaded) => loaded.unwrap_or_else(|| Loaded {
                 id,
-                index: PartIndex::decode(bytes, first_record),
+                index: PartIndex::decode(bytes, first_record).map(Box::new),
                 ..Loaded::default()
             }),
         };
@@ -176,7 +203,7 @@ impl Kept {
     /// Reads the first `len` bytes of the record at `at`.
     #[cold]
     pub fn read<L: From<Vec<u8>>>(&self, at: LogPos, len: usize) -> ReadResult<L> {
-        let found = self.cache.parts.iter().rev().find_map(|loaded| Some((loaded.id, loaded.read(loaded.locate(at)?))));
+        let found = self.cache.candidates(at).find_map(|loaded| Some((loaded.id, loaded.read(loaded.locate(at)?))));
         let Some((id, read)) = found else {
             return self.search(at).map_or(ReadResult::Trimmed, ReadResult::Missing);
         };
@@ -290,5 +317,19 @@ mod tests {
             }
             assert_eq!(kept.cache.bytes, expected);
         }
+    }
+
+    #[test]
+    fn part_with_the_oldest_load_is_evicted_first() {
+        let mut kept = Kept::default();
+        kept.limit_cache(MIN_CACHE_BYTES);
+        for from in [20, 10, 30] {
+            let id = PartId { from: LogPos(from), ..PartId::default() };
+            let windows = [(0, alloc::vec![0; READ_BYTES.1 - PART_OVERHEAD])].into();
+            kept.cache.put(Loaded { id, windows, ..Loaded::default() });
+        }
+        let starts = |at| kept.cache.candidates(LogPos(at)).map(|loaded| loaded.id.from.0).collect::<Vec<_>>();
+        assert_eq!(starts(30), [30, 10]);
+        assert_eq!(starts(29), [10]);
     }
 }
