@@ -15,6 +15,8 @@ use crate::{Args, load, nats};
 const TIMEOUT: Duration = Duration::from_mins(10);
 const RETENTION: &str = "+reserve.time=720";
 const BUSY: &str = "Busy";
+const PULL_MESSAGE: i32 = 11;
+const READER_GROUP: &str = "SKYLARK_READER";
 const DELETE_EXPIRED_COMMITLOG: i32 = 329;
 /// The segment size of the startup benchmark.
 const SEGMENT_BYTES: usize = 64 << 20;
@@ -102,13 +104,27 @@ fn send_beside_quiet_topics(count: usize, attributes: &str) -> f64 {
     let names: Vec<String> = (0..count).map(|n| format!("quiet-{n}")).collect();
     for name in names.iter().map(String::as_str).chain([BUSY]) {
         server.create_topic(name, "", None);
+        add_reader(&server, name);
     }
     server.create_topic(TOPIC, attributes, None);
     let topics: Vec<&str> = names.iter().flat_map(|name| [BUSY; 19].into_iter().chain([name.as_str()])).collect();
     server.fill(&topics, 2 * limit / BODY);
     let before = load::cpu_seconds(server.pid());
     server.fill(&topics, 4 * limit / BODY);
-    load::cpu_seconds(server.pid()) - before
+    let seconds = load::cpu_seconds(server.pid()) - before;
+    let has_parts = allocated_bytes(&server.dir().join("store/kept")) > 0.0;
+    assert_eq!(has_parts, !attributes.is_empty(), "only the retention makes the broker keep messages");
+    seconds
+}
+
+/// Reads a topic without a group. Until a topic has had a reader, the broker keeps its messages even without a retention.
+fn add_reader(server: &TopicServer, topic: &str) {
+    let TopicServer::Skylark(server, ..) = server else { return };
+    let names = [("consumerGroup", READER_GROUP), ("topic", topic), ("subscription", "*")];
+    let limits = [("maxMsgNums", "1"), ("sysFlag", "4")];
+    let zeros =
+        ["queueId", "queueOffset", "commitOffset", "suspendTimeoutMillis", "subVersion"].map(|name| (name, "0"));
+    server.connect().call(PULL_MESSAGE, &[&names[..], &limits, &zeros].concat(), b"").expect("a response");
 }
 
 pub(crate) fn startup(args: &Args) -> Vec<Contender<'_>> {
