@@ -35,7 +35,7 @@ struct Loaded {
     windows: Vec<(usize, Vec<u8>)>,
     bytes: usize,
     /// The cache's number of loads at the last load from this part.
-    loaded_at: u64,
+    last_load: u64,
 }
 
 /// The loaded parts. The one with the oldest load is evicted first.
@@ -87,12 +87,12 @@ impl PartCache {
         loaded.bytes = PART_OVERHEAD + index + loaded.windows.iter().map(|(_, bytes)| bytes.len()).sum::<usize>();
         self.bytes += loaded.bytes;
         while self.bytes > self.max_bytes.unwrap_or(CACHE_BYTES)
-            && let Some(oldest) = self.parts.iter().min_by_key(|loaded| loaded.loaded_at)
+            && let Some(oldest) = self.parts.iter().min_by_key(|loaded| loaded.last_load)
         {
             self.take(oldest.id);
         }
         self.load_count += 1;
-        loaded.loaded_at = self.load_count;
+        loaded.last_load = self.load_count;
         let (Ok(index) | Err(index)) = self.position(loaded.id);
         self.parts.insert(index, loaded);
     }
