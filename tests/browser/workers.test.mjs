@@ -63,9 +63,10 @@ for (const mode of ["shared", "ordered", "pop"]) {
       return waitFor("a worker to start a job", async () => {
         if (worker.started > before) return true;
         // A new worker may own only empty queues while the others have a backlog, so always add one job.
+        // The pool can be faster than these sends, so the backlog may never reach its size.
         do await producer.send({ topic, body: String(jobs++) });
-        while (jobs - results.length < BACKLOG);
-        return false;
+        while (worker.started === before && jobs - results.length < BACKLOG);
+        return worker.started > before;
       });
     };
 
