@@ -73,10 +73,32 @@ impl OsFile {
 
     fn allocate_blocks(&self, at: u64, len: u64) -> io::Result<()> {
         #[cfg(target_os = "linux")]
-        if fallocate(&self.file, nix::fcntl::FallocateFlags::FALLOC_FL_KEEP_SIZE, at, len)? {
+        if self.fallocate_in_steps(at, len)? {
             return Ok(());
         }
         write_zeros(self, at, len)
+    }
+
+    /// Allocates blocks. Returns `false` if the file system does not support that.
+    ///
+    /// An allocation blocks all writes to its file. On tmpfs, it takes time for each page, so it proceeds in short steps.
+    #[cfg(target_os = "linux")]
+    fn fallocate_in_steps(&self, at: u64, len: u64) -> io::Result<bool> {
+        use nix::sys::statfs::{TMPFS_MAGIC, fstatfs};
+        const TMPFS_STEP: u64 = 256 << 10;
+        let is_tmpfs = fstatfs(&self.file).is_ok_and(|stats| stats.filesystem_type() == TMPFS_MAGIC);
+        let step = if is_tmpfs { TMPFS_STEP } else { len.max(1) };
+        for done in (0..len).step_by(step as usize) {
+            if done > 0 {
+                // Without a pause, this thread takes the file's lock again before a waiting writer has woken up.
+                std::thread::sleep(std::time::Duration::from_micros(20));
+            }
+            if !fallocate(&self.file, nix::fcntl::FallocateFlags::FALLOC_FL_KEEP_SIZE, at + done, step.min(len - done))?
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Zeros a range without filling its holes, which can be most of a segment.
@@ -448,6 +470,17 @@ mod tests {
     fn syncfs_is_trusted_only_from_linux_5_8() {
         let releases = ["", "4.18.0-553.el8", "5.4.0-150-generic", "5.8-rc1", "5.15.0", "6.1.0"];
         assert_eq!(releases.map(reports_syncfs_errors), [false, false, false, true, true, true]);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn allocation_on_tmpfs_covers_exactly_its_range() {
+        const LEN: u64 = (1 << 20) + 8192;
+        let dir = TempDir::within(Path::new("/dev/shm"));
+        let file = OsFileSystem::default().open(&dir.0.join("segment"), true).expect("create the file");
+        file.set_len(4 * LEN).expect("set the length");
+        file.allocate(4096, LEN).expect("allocate");
+        assert_eq!(file.file.metadata().expect("metadata").blocks() * 512, LEN);
     }
 
     #[test]
