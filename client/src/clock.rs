@@ -5,6 +5,9 @@ use std::time::{Duration, Instant as StdInstant, SystemTime, UNIX_EPOCH};
 
 use skylark_core::time::{Instant, Now, Unix};
 
+/// A small part of the wall clock's resolution, which is 1 ms.
+const WALL_CLOCK_INTERVAL_US: u64 = 32;
+
 /// Source of [`Now`] values. Monotonic time is counted in microseconds since the clock was created.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock(StdInstant);
@@ -18,8 +21,23 @@ impl Default for Clock {
 impl Clock {
     /// Reads the monotonic clock and the wall clock.
     pub fn now(&self) -> Now {
-        let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Now { mono: Instant(self.0.elapsed().as_micros() as u64), wall: Unix(wall.as_millis() as i64) }
+        Now { mono: self.monotonic(), wall: wall_clock() }
+    }
+
+    /// Advances `now`. Reads the wall clock only once per [`WALL_CLOCK_INTERVAL_US`], because a send reads the clocks.
+    #[inline]
+    pub(crate) fn update(&self, now: &mut Now) {
+        let mono = self.monotonic();
+        if mono.0 / WALL_CLOCK_INTERVAL_US != now.mono.0 / WALL_CLOCK_INTERVAL_US {
+            now.wall = wall_clock();
+        }
+        now.mono = mono;
+    }
+
+    #[inline]
+    fn monotonic(&self) -> Instant {
+        let elapsed = self.0.elapsed();
+        Instant(elapsed.as_secs() * 1_000_000 + u64::from(elapsed.subsec_micros()))
     }
 
     /// Converts a deadline of the core's monotonic clock to a tokio instant, capped at 24 hours from now.
@@ -27,4 +45,8 @@ impl Clock {
         let ahead = Duration::from_micros(at.0).saturating_sub(self.0.elapsed());
         tokio::time::Instant::now() + ahead.min(Duration::from_hours(24))
     }
+}
+
+fn wall_clock() -> Unix {
+    Unix(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64)
 }

@@ -79,6 +79,8 @@ pub(crate) struct State {
     pub(crate) callbacks: Callbacks,
     /// The deadline that the timer task is sleeping until.
     armed: Option<Instant>,
+    /// The time of the latest input.
+    now: Now,
 }
 
 /// Callbacks registered by the application.
@@ -133,6 +135,7 @@ impl Handle {
             open_transactions: HashSet::new(),
             callbacks: Callbacks::default(),
             armed: None,
+            now: clock.now(),
         };
         let shared = Arc::new(Shared {
             state: Mutex::new(state),
@@ -184,7 +187,9 @@ impl Shared {
     /// so it must not find the lock taken.
     pub(crate) fn with_wakers<R>(self: &Arc<Self>, sent: &mut Vec<Waker>, f: impl FnOnce(&mut State, Now) -> R) -> R {
         let mut state = self.lock();
-        let result = f(&mut state, self.clock.now());
+        self.clock.update(&mut state.now);
+        let now = state.now;
+        let result = f(&mut state, now);
         loop {
             if let Some(output) = state.machine.poll_output() {
                 self.handle_output(&mut state, output);

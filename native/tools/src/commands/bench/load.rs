@@ -267,12 +267,15 @@ impl Run {
         let mut body = vec![0; options.size];
         let _ = getrandom::fill(&mut body);
         let body: Vec<u8> = body.into_iter().map(|byte| b'a' + byte % 26).collect();
+        let has_consumers = options.consumers > 0;
+        // The consumers select this run's messages by their tag.
+        let tag = has_consumers.then(|| resources.run_name.clone());
         let report = Mutex::default();
         let start = Instant::now();
         let measure_from = start + options.warm_up;
         Self {
-            template: OutgoingMessage::new(&resources.topic, body).tag(&resources.run_name),
-            has_consumers: options.consumers > 0,
+            template: OutgoingMessage { tag, ..OutgoingMessage::new(&resources.topic, body) },
+            has_consumers,
             start,
             measure_from,
             end: options.time_limit().map(|limit| measure_from + limit),
