@@ -426,6 +426,9 @@ impl<S: Store> Broker<S> {
         self.statistics.record_read(&pull.group, !slices.is_empty(), now.mono.ms_since(pull.started_at));
         if !slices.is_empty() {
             self.record_pulled(now, &pull, &slices, next);
+            if let Source::Queue(topic, id) = pull.source {
+                self.prefetch_queue((topic, id), next, pull.max, &pull.filter);
+            }
         }
         let mut response = PullResponse {
             code,

@@ -20,7 +20,7 @@ use skylark_store::{CacheMiss, ReadResult, Store};
 /// Maximum number of queue entries that one scan visits, including filtered ones. Equals Java's `maxFilterMessageSize`
 /// divided by the entry size of 20 bytes.
 const MAX_SCAN_UNITS: u64 = 800;
-/// Number of batches that a scan loads after a cache miss.
+/// Number of batches that one load has at most.
 const READ_AHEAD_BATCHES: usize = 16;
 /// Number of queue entries read at a time.
 const SCAN_BATCH: usize = 64;
@@ -36,6 +36,13 @@ pub(crate) struct ScanLimits {
 
 impl ScanLimits {
     pub const ONE: Self = Self { messages: 1, bytes: usize::MAX };
+
+    /// Returns the first offset of the window after that of `offset`. A load ends with its window, so that a reader who
+    /// catches up with a prefetch asks for the same load.
+    fn next_window(self, offset: QueueOffset) -> QueueOffset {
+        let len = self.messages.saturating_mul(READ_AHEAD_BATCHES).min(READ_AHEAD_RECORDS).next_power_of_two();
+        (offset | (len as u64 - 1)).saturating_add(1)
+    }
 }
 
 /// The result of scanning a queue.
@@ -77,6 +84,29 @@ impl<S: Store> Broker<S> {
         )
     }
 
+    /// Starts to load the window after that of a reader's `next` offset, so that the disk works while the reader does.
+    pub(super) fn prefetch_queue(
+        &mut self,
+        queue: (TopicKey, u32),
+        next: QueueOffset,
+        messages: usize,
+        filter: &Filter,
+    ) {
+        // The scan ends after its first match.
+        let limits = ScanLimits { messages, bytes: 0 };
+        let from = limits.next_window(next);
+        let is_useful = self.log.store().loads_records()
+            && messages > 1
+            && from < self.log.queues().bounds(queue.0, queue.1).max
+            && !matches!(filter, Filter::Sql(_));
+        if is_useful
+            && let Err(missing @ (CacheMiss::Records(_) | CacheMiss::Units { .. })) =
+                self.scan_queue(queue, from, limits, filter)
+        {
+            self.load_ahead(missing);
+        }
+    }
+
     /// Returns the record at an offset, or `None` if it is deleted or corrupt.
     pub(super) fn scan_one(
         &self,
@@ -105,9 +135,7 @@ impl<S: Store> Broker<S> {
         is_expected: impl Fn(&[u8], &CqUnit, QueueOffset) -> bool,
     ) -> Result<PullBatch<S::LogSlice>, CacheMiss> {
         let mut batch = PullBatch::empty(from);
-        let ahead = end
-            .saturating_sub(from)
-            .min(READ_AHEAD_RECORDS.min(limits.messages.saturating_mul(READ_AHEAD_BATCHES)) as u64);
+        let ahead = end.min(limits.next_window(from)).saturating_sub(from);
         let end = end.min(from.saturating_add(MAX_SCAN_UNITS));
         let mut bytes = 0;
         let mut work = 0;
@@ -170,4 +198,16 @@ fn apply_sql_filter(filter: &Filter, bytes: &[u8]) -> (bool, usize) {
     let Filter::Sql(sql) = filter else { return (true, 0) };
     let Ok((record, _)) = record::Record::parse(bytes) else { return (false, bytes.len()) };
     (sql.matches(record.properties), sql.cost(record.properties))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ScanLimits;
+
+    #[test]
+    fn windows_have_a_fixed_place_and_divide_a_page_of_entries() {
+        let next = |messages, offset| ScanLimits { messages, bytes: 0 }.next_window(offset);
+        assert_eq!([0, 255, 256].map(|offset| next(32, offset)), [256, 256, 512]);
+        assert_eq!([1, 3, usize::MAX].map(|messages| next(messages, 0)), [16, 64, 256]);
+    }
 }
