@@ -168,6 +168,9 @@ pub enum Purpose {
     Verify,
     /// Bytes for a slave, or for the Raft peer with this ID.
     Transfer(Option<u64>),
+    /// A block of the summary that has this ID, for the queue with this number. The block states its own length. If it is
+    /// unreadable, the backend returns no bytes.
+    Runs(u32),
 }
 
 /// An upper bound on the size of a part, which may end with a record of the maximum size.

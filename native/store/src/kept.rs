@@ -12,6 +12,7 @@ use skylark_store::recovery::RecoveredStore;
 use super::OpenError;
 use super::fs::{self, File, FileSystem, ignore_not_found};
 use super::key_filter::KeyFilter;
+use super::summaries::Summaries;
 
 pub const DIR: &str = "kept";
 /// A file that makes every checkpoint have the format of a store with parts. Its length is a lower bound on their number,
@@ -29,7 +30,7 @@ const HEADER_BYTES: usize = 4096;
 pub struct KeptFiles<'a, F>(pub &'a F, pub &'a Path);
 
 impl<F: FileSystem> KeptFiles<'_, F> {
-    fn dir(&self) -> PathBuf {
+    pub fn dir(&self) -> PathBuf {
         self.1.join(DIR)
     }
 
@@ -84,9 +85,9 @@ impl<F: FileSystem> KeptFiles<'_, F> {
     }
 
     /// Adds the stored parts to `recovered`, and removes incomplete ones.
-    pub fn restore(&self, recovered: &mut RecoveredStore) -> io::Result<()> {
+    pub fn restore(&self, recovered: &mut RecoveredStore) -> io::Result<Summaries> {
         if !self.is_used()? && self.list()?.is_empty() {
-            return Ok(());
+            return Ok(Summaries::default());
         }
         for entry in fs::list(self.0, &self.dir())?.iter().filter(|entry| entry.name.ends_with(TEMPORARY)) {
             self.0.remove(&self.dir().join(&entry.name))?;
@@ -95,26 +96,35 @@ impl<F: FileSystem> KeptFiles<'_, F> {
         self.0.sync_dir(&self.dir())?;
         let count = self.list()?.len() as u64;
         self.update_count(|_| count)?;
-        self.read_headers(recovered)
+        Summaries::restore(self, recovered)
     }
 
-    /// Adds the stored parts to `recovered`.
+    /// Adds the stored parts to `recovered`. Uses no summary, and changes no file.
     pub fn read_headers(&self, recovered: &mut RecoveredStore) -> io::Result<()> {
         let files = fs::list(self.0, &self.dir())?;
         let lens: BTreeMap<_, _> =
             files.iter().filter_map(|file| Some((PartId::parse(&file.name)?, file.len))).collect();
         for (id, len) in lens {
-            let mut start = self.read_range(id, 0, HEADER_BYTES)?;
-            if Header::encoded_len(&start) > start.len() {
-                start = self.read_range(id, 0, Header::encoded_len(&start))?;
-            }
-            let header = match Header::decode(&start) {
-                Some(header) if len >= id.len.into() => header,
-                _ => Header::recover(id, &self.read(id)?),
-            };
-            recovered.restore_part(id, &header);
+            recovered.restore_part(id, &self.recover_header(id, len)?);
         }
         Ok(())
+    }
+
+    /// Reads the header of a part, or returns `None` if it is corrupt.
+    pub fn read_header(&self, id: PartId) -> io::Result<Option<Header>> {
+        let mut start = self.read_range(id, 0, HEADER_BYTES)?;
+        if Header::encoded_len(&start) > start.len() {
+            start = self.read_range(id, 0, Header::encoded_len(&start))?;
+        }
+        Ok(Header::decode(&start))
+    }
+
+    /// Returns the header of a part whose file has `len` bytes. Derives it from the records if the file is corrupt.
+    pub fn recover_header(&self, id: PartId, len: u64) -> io::Result<Header> {
+        match self.read_header(id)? {
+            Some(header) if len >= id.len.into() => Ok(header),
+            _ => Ok(Header::recover(id, &self.read(id)?)),
+        }
     }
 
     /// Adds the stored parts to `recovered`, and returns a message for each corrupt or missing one.

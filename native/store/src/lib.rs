@@ -63,6 +63,7 @@ pub mod resync;
 mod retention;
 mod segments;
 mod shortage;
+mod summaries;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -158,6 +159,7 @@ struct Shared<F: FileSystem> {
     has_kept_format: AtomicBool,
     /// The parts whose files a verification did not find. `kept/used` still counts them.
     lost_parts: Mutex<std::collections::BTreeSet<skylark_store::kept::PartId>>,
+    summaries: Mutex<summaries::Summaries>,
     store_dir: StoreDir<F>,
 }
 
@@ -240,7 +242,8 @@ pub fn open<F: FileSystem>(
     recovered.report.has_lost_tail = is_short;
     let mark = options.raft.map_or(Ok(None), |_| FlushMark::open(files, dir, flushed, &mut recovered));
     let mark = mark.map_err(io_error("update", &mark_path))?;
-    KeptFiles(files, dir).restore(&mut recovered).map_err(io_error("read the kept messages in", dir))?;
+    let summaries =
+        KeptFiles(files, dir).restore(&mut recovered).map_err(io_error("read the kept messages in", dir))?;
     let corrupt = recovered.report.corrupt.iter().map(|d| d.at.0..d.at.0 + d.len).collect();
     log.on_recovered(recovered.end, recovered.report.scanned_from, corrupt);
     // Open the store even if the disk is full, so that existing messages can be read.
@@ -266,6 +269,7 @@ pub fn open<F: FileSystem>(
         failed: AtomicBool::new(false),
         has_kept_format: AtomicBool::new(false),
         lost_parts: Mutex::default(),
+        summaries: Mutex::new(summaries),
         store_dir,
     });
     Ok(OpenedStore { log: LogReader(shared.clone()), backend: FileStore(shared), recovered })
@@ -677,6 +681,10 @@ impl<F: FileSystem> Shared<F> {
 
     fn kept(&self) -> KeptFiles<'_, F> {
         KeptFiles(&self.store_dir.files, &self.store_dir.path)
+    }
+
+    fn summaries(&self) -> MutexGuard<'_, summaries::Summaries> {
+        self.summaries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn light(&self) -> MutexGuard<'_, light::LightFiles<F>> {

@@ -10,14 +10,14 @@ use std::sync::atomic::Ordering;
 
 use skylark_core::ids::{LogPos, QueueOffset};
 use skylark_core::retention::DiskUsage;
-use skylark_store::kept::{KeptLoad, KeptWrite, Purpose};
+use skylark_store::kept::{Header, KeptLoad, KeptWrite, Purpose};
 use skylark_store::trim::first_retained;
 use skylark_store::{QueueToTrim, Table};
 
 use super::dir::StoreDir;
 use super::fs::{File as _, FileSystem};
 use super::segments::is_disk_full;
-use super::{Shared, tables};
+use super::{Shared, summaries, tables};
 
 /// A file that only occupies space. Retention needs a checkpoint, and a Raft election needs a saved vote, so the store
 /// gives this space up if another program fills the disk.
@@ -94,11 +94,15 @@ pub fn delete_below<F: FileSystem>(
     if let Err(error) = shared.index().delete_below(new_start) {
         tracing::warn!(%error, "failed to delete obsolete index files; will retry");
     }
+    shared.summaries().write_due(&shared.kept(), shared.log.first(), shared.log.size());
     Ok(min_offsets)
 }
 
 /// Reads from a part. If its file is gone, the broker finds the part corrupt, and may write a replica's copy.
 pub fn load_part<F: FileSystem>(shared: &Shared<F>, load: KeptLoad) -> io::Result<Vec<u8>> {
+    if let Purpose::Runs(_) = load.purpose {
+        return Ok(summaries::load_list(&shared.kept(), load));
+    }
     if matches!(load.purpose, Purpose::Verify | Purpose::Rebuild) && !shared.kept().exists(load.part)? {
         shared.lost_parts.lock().unwrap_or_else(std::sync::PoisonError::into_inner).insert(load.part);
     }
@@ -132,5 +136,15 @@ pub fn write_parts<F: FileSystem>(shared: &Shared<F>, write: &KeptWrite) -> io::
             shared.kept().put_counting(parts, |id| !lost().remove(&id))
         }
     });
-    result.inspect_err(|error| tracing::warn!(%error, "failed to update the kept messages; will retry"))
+    result.inspect_err(|error| tracing::warn!(%error, "failed to update the kept messages; will retry"))?;
+    let mut summaries = shared.summaries();
+    match write {
+        KeptWrite::Delete(ids) => ids.iter().for_each(|id| summaries.on_part_deleted(&shared.kept(), *id)),
+        KeptWrite::Put(parts) => {
+            for (id, bytes) in parts {
+                summaries.on_part_stored(*id, &Header::decode(bytes).unwrap_or_default());
+            }
+        }
+    }
+    Ok(())
 }

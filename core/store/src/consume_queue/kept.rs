@@ -2,6 +2,8 @@
 
 use super::{ConsumeQueues, MAX_QUEUES, TopicKey};
 use crate::is_valid_topic;
+use crate::kept::part::Run;
+use crate::kept::summary::Summary;
 use crate::kept::{Header, KeptLoad, PartId};
 use crate::recovery::RecoveredStore;
 use skylark_core::prelude::*;
@@ -50,6 +52,22 @@ impl RecoveredStore {
             match self.queues.parse_queue(&run.queue) {
                 Some((topic, id)) => self.queues.advance_empty(topic, id, run.offsets.end),
                 None => self.light.restore_run(run),
+            }
+        }
+    }
+
+    /// Like [`Self::restore_part`], for the [remaining](Summary::remaining) parts of a summary. They must precede the log.
+    pub fn restore_summary(&mut self, id: PartId, summary: &Summary, remaining: &[(PartId, Header)]) {
+        let deleted = summary.parts.len() - remaining.len();
+        self.queues.kept.skip_numbers(deleted);
+        for (part, header) in remaining {
+            self.restore_part(*part, header);
+        }
+        self.queues.kept.insert_summary(id, summary);
+        for entry in summary.lite_topics.iter().filter(|entry| entry.last_part >= deleted) {
+            match entry.base.map(|base| base..entry.run.offsets.end) {
+                Some(offsets) => self.light.restore_run(&Run { offsets, is_first: true, ..entry.run.clone() }),
+                None => self.light.restore_run(&entry.run),
             }
         }
     }

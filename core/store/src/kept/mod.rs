@@ -1,16 +1,18 @@
 //! The *kept records*: those that retention has copied out of a segment before it deleted that segment.
 //!
 //! They are stored in [parts](part), and keep their log positions and offsets. A part has its own index, so the
-//! ConsumeQueues, the light index and the key index cover only the log. Memory holds the runs of each queue, and a
-//! bounded cache. A storage backend only writes, reads and deletes parts.
+//! ConsumeQueues, the light index and the key index cover only the log. Memory holds the runs of each queue, except
+//! those that a [summary] lists, and a bounded cache. A storage backend only writes, reads and deletes parts.
 //!
 //! Invariant: the parts have all records of a queue from its first kept one up to the start of the log. They may overlap
 //! each other and the log, after a crash or a change of leader.
 
+mod folded;
 pub mod part;
 mod queues;
 mod read;
 mod spans;
+pub mod summary;
 #[cfg(test)]
 mod tests;
 pub mod transfer;
@@ -39,15 +41,23 @@ pub struct Part {
     index: Range<usize>,
     /// Identifies the part in its runs.
     number: u64,
-    /// The number of each run's queue, in LEB128.
-    queues: Box<[u8]>,
 }
 
 impl Part {
     pub fn record_bytes(&self) -> u64 {
         u64::from(self.id.len).saturating_sub(self.index.end as u64)
     }
+}
 
+/// A part, and the queues in which memory holds its runs.
+#[derive(Debug)]
+struct NumberedPart {
+    part: Arc<Part>,
+    /// The number of each run's queue, in LEB128.
+    queues: Vec<u8>,
+}
+
+impl NumberedPart {
     fn queues(&self) -> impl Iterator<Item = usize> {
         let mut fields = Fields(&self.queues);
         core::iter::from_fn(move || fields.number().map(|number| number as usize))
@@ -68,7 +78,9 @@ pub struct Corruption {
 #[derive(Debug, Default)]
 pub struct Kept {
     parts: OrdMap<PartId, Arc<Part>>,
-    numbered: OrdMap<u64, Arc<Part>>,
+    numbered: OrdMap<u64, NumberedPart>,
+    /// By the number of their last part.
+    summaries: OrdMap<u64, folded::OpenSummary>,
     last_number: u64,
     queues: Queues,
     disk_bytes: u64,
@@ -140,6 +152,10 @@ impl Kept {
 
     /// Returns the disk space of [`Self::parts_in`].
     pub fn bytes_in(&self, topic: &str, range: Range<LogPos>) -> u64 {
+        // Half of retention's calls start at the end of all positions, and need no search.
+        if range.start == LogPos(u64::MAX) {
+            return 0;
+        }
         self.parts_in(topic, range).map(|part| part.id.disk_bytes()).sum()
     }
 
@@ -149,7 +165,7 @@ impl Kept {
         assert_eq!(self.disk_bytes, self.parts.keys().map(|id| id.disk_bytes()).sum::<u64>());
         assert_eq!(self.digest, self.parts.keys().fold(0, |sum: u64, id| sum.wrapping_add(digest_term(*id))));
         let spans = || self.queues.slots.iter().flat_map(|queue| queue.spans.after(0));
-        assert_eq!(spans().count(), self.parts().flat_map(Part::queues).count());
+        assert_eq!(spans().count(), self.numbered.values().flat_map(NumberedPart::queues).count());
         assert!(spans().all(|span| self.contains(self.part_of(&span).id)), "a run has outlived its part");
         assert!(self.queues.slots.iter().all(|queue| queue.spans.after(0).is_sorted_by_key(|span| span.end())));
         assert!(self.garbage.iter().all(|id| !self.contains(*id)), "a part that is served awaits its deletion");
@@ -176,27 +192,23 @@ impl Kept {
         self.last_number += 1;
         let number = self.last_number;
         let mut queues = Vec::new();
-        let mut slot = 0_u32;
         for run in &header.runs {
-            let first = run.offsets.start;
-            let count = (run.offsets.end - run.offsets.start) as u32;
             let queue = self.queues.intern(&run.queue);
             put_all(&mut queues, &[queue as u64]);
             let queue = &mut self.queues.slots[queue];
-            queue.spans.insert(Span { first, count, slot, part: number });
+            queue.spans.insert(run.span(number));
             if run.is_first {
-                queue.base = queue.base.max(first);
+                queue.base = queue.base.max(run.offsets.start);
             }
             changed.extend(queue.is_ordinary().then(|| queue.name.clone()));
-            slot = slot.saturating_add(count);
         }
         let topic = header.topic.clone();
         let index = header.index.clone();
-        let queues = queues.into();
-        let part = Arc::new(Part { id, topic, oldest: header.oldest, newest: header.newest, index, number, queues });
+        queues.shrink_to_fit();
+        let part = Arc::new(Part { id, topic, oldest: header.oldest, newest: header.newest, index, number });
         self.disk_bytes += id.disk_bytes();
         self.digest = self.digest.wrapping_add(digest_term(id));
-        self.numbered.insert(number, part.clone());
+        self.numbered.insert(number, NumberedPart { part: part.clone(), queues });
         self.parts.insert(id, part);
         changed
     }
@@ -205,12 +217,13 @@ impl Kept {
     pub(super) fn remove(&mut self, id: PartId) -> Vec<Box<str>> {
         let mut changed = Vec::new();
         let Some(part) = self.parts.remove(&id) else { return changed };
-        self.numbered.remove(&part.number);
-        for number in part.queues() {
-            let queue = &self.queues.slots[number];
+        for number in self.numbered.remove(&part.number).iter().flat_map(NumberedPart::queues) {
+            let queue = &mut self.queues.slots[number];
             changed.extend(queue.is_ordinary().then(|| queue.name.clone()));
-            self.queues.remove_run(number, part.number);
+            queue.spans.remove(part.number);
+            self.queues.free_if_empty(number);
         }
+        self.release_summary(part.number);
         self.disk_bytes -= id.disk_bytes();
         self.digest = self.digest.wrapping_sub(digest_term(id));
         self.cache.forget(id);
@@ -220,10 +233,10 @@ impl Kept {
     }
 
     fn part_of(&self, span: &Span) -> &Part {
-        &self.numbered[&span.part]
+        &self.numbered[&span.part].part
     }
 
-    /// Returns the run that has the first kept offset of a queue at or after `offset`.
+    /// Returns the run that has the first kept offset of a queue at or after `offset`, apart from folded runs.
     fn span_from(&self, queue: &str, offset: QueueOffset) -> Option<Span> {
         let mut later = self.queues.get(queue)?.spans.after(offset);
         let next = later.next()?;
@@ -235,9 +248,11 @@ impl Kept {
         Some(near.fold(next, |best, span| if span.first < best.first { span } else { best }))
     }
 
-    /// Returns the first kept offset of a queue at or after `offset`.
+    /// Returns the first kept offset of a queue at or after `offset`. For a lite topic, the result is only a lower bound until
+    /// [`Self::entries`] has succeeded for it.
     pub fn first_from(&self, queue: &str, offset: QueueOffset) -> Option<QueueOffset> {
-        self.span_from(queue, offset).map(|span| span.first.max(offset))
+        let first = self.span_from(queue, offset).map(|span| span.first.max(offset));
+        first.into_iter().chain(self.first_folded_from(queue, offset)).min()
     }
 
     /// Returns the offset at which the parts show that a lite topic was last created, or 0. Records before it belong to
@@ -268,7 +283,7 @@ impl Kept {
     /// Returns an offset of a queue below which all records are before the position `at`.
     pub fn offset_before(&self, queue: &str, at: LogPos) -> QueueOffset {
         let last = self.queues.get(queue).and_then(|queue| queue.spans.rfind(|span| self.part_of(span).id.to <= at));
-        last.map_or(0, |span| span.end())
+        last.map_or(0, |span| span.end()).max(self.folded_end_before(queue, at))
     }
 }
 

@@ -20,6 +20,7 @@ use skylark_core::record::{self, Record, properties};
 use skylark_core::time::Unix;
 use skylark_core::wire::light::LiteTopic;
 
+use super::spans::Span;
 use crate::chunks::{append_checksum, strip_checksum};
 use crate::consume_queue::CqUnit;
 use crate::index::keys;
@@ -45,8 +46,37 @@ pub struct Run {
     pub offsets: Range<QueueOffset>,
     /// Whether the first record created its lite topic.
     pub is_first: bool,
+    /// The start of the run in the index's slots. A header does not store it.
+    pub slot: u32,
     pub last_at: LogPos,
     pub last_stored: Unix,
+}
+
+impl Run {
+    /// Returns whether the queue is a lite topic, and not an ordinary queue.
+    pub fn is_lite(&self) -> bool {
+        !self.queue.contains(':')
+    }
+
+    /// Returns the form of the run that memory holds, given the number of its part.
+    pub(super) fn span(&self, part: u64) -> Span {
+        Span { first: self.offsets.start, count: (self.offsets.end - self.offsets.start) as u32, slot: self.slot, part }
+    }
+
+    pub(super) fn read(fields: &mut Fields<'_>, slot: u32, max_count: u32) -> Option<Self> {
+        let queue = text(fields)?;
+        let first = fields.offset()?;
+        let offsets = first..first + fields.number().filter(|count| (1..=max_count.into()).contains(count))?;
+        let is_first = fields.number()? == 1;
+        let last_at = LogPos(fields.number()?);
+        Some(Self { queue, offsets, is_first, slot, last_at, last_stored: time(fields)? })
+    }
+
+    pub(super) fn write(&self, out: &mut Vec<u8>) {
+        let Range { start, end } = self.offsets;
+        put_text(out, &self.queue);
+        put_all(out, &[start, end - start, self.is_first.into(), self.last_at.0, self.last_stored.0 as u64]);
+    }
 }
 
 /// The summary of a part, which a broker reads at startup.
@@ -77,13 +107,11 @@ impl Header {
         let newest = time(fields)?;
         let index = len..len + fields.number()?.min(MAX_PART_BYTES.into()) as usize;
         let mut runs = Vec::new();
+        let mut slot = 0;
         while !fields.0.is_empty() {
-            let queue = text(fields)?;
-            let first = fields.offset()?;
-            let offsets = first..first + fields.number().filter(|count| (1..=MAX_RECORDS as u64).contains(count))?;
-            let is_first = fields.number()? == 1;
-            let last_at = LogPos(fields.number()?);
-            runs.push(Run { queue, offsets, is_first, last_at, last_stored: time(fields)? });
+            let run = Run::read(fields, slot, MAX_RECORDS as u32)?;
+            slot = slot.saturating_add(run.span(0).count);
+            runs.push(run);
         }
         Some(Self { topic, oldest, newest, index, runs, is_corrupt: false })
     }
@@ -105,16 +133,16 @@ impl Header {
     }
 }
 
-fn text(fields: &mut Fields<'_>) -> Option<String> {
+pub(super) fn text(fields: &mut Fields<'_>) -> Option<String> {
     let len = fields.number()? as usize;
     Some(str::from_utf8(fields.0.split_off(..len)?).ok()?.into())
 }
 
-fn time(fields: &mut Fields<'_>) -> Option<Unix> {
+pub(super) fn time(fields: &mut Fields<'_>) -> Option<Unix> {
     Some(Unix(fields.number()? as i64))
 }
 
-fn put_text(out: &mut Vec<u8>, text: &str) {
+pub(super) fn put_text(out: &mut Vec<u8>, text: &str) {
     put_all(out, &[text.len() as u64]);
     out.extend_from_slice(text.as_bytes());
 }
@@ -201,10 +229,8 @@ impl Builder {
             }
             _ => {
                 self.last_runs.insert(queue.clone(), self.runs.len());
-                self.runs.push((
-                    Run { queue, offsets: offset..offset.saturating_add(1), is_first, last_at, last_stored },
-                    [number].into(),
-                ));
+                let offsets = offset..offset.saturating_add(1);
+                self.runs.push((Run { queue, offsets, is_first, slot: 0, last_at, last_stored }, [number].into()));
             }
         }
     }
@@ -223,19 +249,7 @@ impl Builder {
         let times = || self.entries.iter().map(|entry| entry.stored.0);
         put_text(&mut header, topic);
         put_all(&mut header, &[times().min()? as u64, times().max()? as u64, index.len() as u64]);
-        for (run, numbers) in &self.runs {
-            put_text(&mut header, &run.queue);
-            put_all(
-                &mut header,
-                &[
-                    run.offsets.start,
-                    numbers.len() as u64,
-                    run.is_first.into(),
-                    run.last_at.0,
-                    run.last_stored.0 as u64,
-                ],
-            );
-        }
+        self.runs.iter().for_each(|(run, _)| run.write(&mut header));
         let header = append_checksum(header);
         let part = [&(header.len() as u32).to_be_bytes()[..], &header, &index, &self.records].concat();
         let checksum = crc32fast::hash(&self.records);

@@ -15,6 +15,8 @@ use super::spans::Spans;
 pub struct KeptQueue {
     pub name: Box<str>,
     pub spans: Spans,
+    /// The [folded runs](super::folded).
+    pub folded: Spans,
     /// The offset of the latest record that created the lite topic. It is 0 if no part has had such a record.
     pub base: QueueOffset,
 }
@@ -39,7 +41,11 @@ pub struct Queues {
 
 impl Queues {
     pub fn get(&self, name: &str) -> Option<&KeptQueue> {
-        self.find(name, hash(name)).map(|number| &self.slots[number])
+        self.number(name).map(|number| &self.slots[number])
+    }
+
+    pub fn number(&self, name: &str) -> Option<usize> {
+        self.find(name, hash(name))
     }
 
     fn find(&self, name: &str, hash: u64) -> Option<usize> {
@@ -71,11 +77,10 @@ impl Queues {
         number
     }
 
-    /// Removes one run of a part from a queue, and the queue with its last run.
-    pub fn remove_run(&mut self, number: usize, part: u64) {
+    /// Removes a queue whose last run has just been removed.
+    pub fn free_if_empty(&mut self, number: usize) {
         let queue = &mut self.slots[number];
-        queue.spans.remove(part);
-        if queue.spans.is_empty() {
+        if queue.spans.is_empty() && queue.folded.is_empty() {
             self.hashes.remove(&(hash(&core::mem::take(queue).name), number));
             self.free.push(number);
         }

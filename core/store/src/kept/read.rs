@@ -123,7 +123,7 @@ fn miss(part: PartId, range: Range<usize>, purpose: Purpose) -> CacheMiss {
     CacheMiss::Kept(KeptLoad { part, offset: range.start, len: range.len(), purpose })
 }
 
-fn rebuild_miss(part: PartId) -> CacheMiss {
+pub(super) fn rebuild_miss(part: PartId) -> CacheMiss {
     CacheMiss::Kept(KeptLoad::whole(part, Purpose::Rebuild))
 }
 
@@ -134,7 +134,10 @@ impl Kept {
     }
 
     fn index(&self, part: &Part, purpose: Purpose) -> Result<&PartIndex, CacheMiss> {
-        let loaded = self.cache.get(part.id).ok_or_else(|| miss(part.id, part.index.clone(), purpose))?;
+        // The records of a small part come with its index, which saves a load.
+        let is_whole = part.id.len as usize <= READ_BYTES.0 && purpose == Purpose::Index(None);
+        let end = if is_whole { part.index.end.max(part.id.len as usize) } else { part.index.end };
+        let loaded = self.cache.get(part.id).ok_or_else(|| miss(part.id, part.index.start..end, purpose))?;
         self.cache.last_indexed.set(part.id);
         loaded.index.as_deref().ok_or_else(|| rebuild_miss(part.id))
     }
@@ -142,6 +145,10 @@ impl Kept {
     /// Caches the result of a load. If the part was rebuilt or is intact again, returns its new header, which the caller
     /// must insert before it calls this method again.
     pub(crate) fn on_loaded(&mut self, load: KeptLoad, bytes: &[u8]) -> Option<Header> {
+        if let Purpose::Runs(queue) = load.purpose {
+            self.unfold(load, queue as usize, bytes);
+            return None;
+        }
         let id = load.part;
         let mut rebuilt = None;
         let part = self.parts.get(&id).filter(|_| !matches!(load.purpose, Purpose::Transfer(_)))?;
@@ -182,10 +189,11 @@ impl Kept {
                 loaded.windows.insert(0, (load.offset, bytes.into()));
                 loaded
             }
-            (_, loaded) => loaded.unwrap_or_else(|| Loaded {
-                id,
-                index: PartIndex::decode(bytes, first_record).map(Box::new),
-                ..Loaded::default()
+            (_, loaded) => loaded.unwrap_or_else(|| {
+                let (index, records) = bytes.split_at(first_record.saturating_sub(load.offset).min(bytes.len()));
+                let index = PartIndex::decode(index, first_record).map(Box::new);
+                let windows = (!records.is_empty()).then(|| (first_record, records.into())).into_iter().collect();
+                Loaded { id, index, windows, ..Loaded::default() }
             }),
         };
         if let Purpose::Index(Some(at)) = load.purpose
@@ -250,15 +258,18 @@ impl Kept {
         queue: &str,
         from: QueueOffset,
     ) -> Result<Option<impl Iterator<Item = LightEntry> + use<'a>>, CacheMiss> {
-        self.span_from(queue, from)
-            .filter(|span| span.first <= from)
-            .map(|span| self.entries_of(span, from))
-            .transpose()
+        match self.span_from(queue, from).filter(|span| span.first <= from) {
+            Some(span) => self.entries_of(span, from).map(Some),
+            None => self.require_unfolded(queue, (from, from.saturating_add(1)), Unix(i64::MIN)).map(|()| None),
+        }
     }
 
     /// Returns the first kept offset from `from` on whose message was stored at or after `at`.
     pub fn offset_at(&self, queue: &str, mut from: QueueOffset, at: Unix) -> Result<Option<QueueOffset>, CacheMiss> {
-        while let Some(span) = self.span_from(queue, from) {
+        loop {
+            let span = self.span_from(queue, from);
+            self.require_unfolded(queue, (from, span.map_or(QueueOffset::MAX, |span| span.first)), at)?;
+            let Some(span) = span else { return Ok(None) };
             from = from.max(span.first);
             let part = self.part_of(&span);
             if part.oldest >= at {
@@ -271,7 +282,6 @@ impl Kept {
             }
             from = span.end();
         }
-        Ok(None)
     }
 
     /// Returns the position of the newest record of `topic` that is before `before` and may have `key`. Lowers `before`

@@ -20,7 +20,7 @@ fn add_run(kept: &mut Kept, offsets: Range<u64>, is_first: bool) -> PartId {
         len: 1,
         checksum: 0,
     };
-    let run = Run { queue: "T:0".into(), offsets, is_first, last_at: id.from, last_stored: Unix(0) };
+    let run = Run { queue: "T:0".into(), offsets, is_first, slot: 0, last_at: id.from, last_stored: Unix(0) };
     kept.insert(id, &Header { topic: "T".into(), runs: [run].into(), ..Header::default() });
     id
 }
@@ -100,6 +100,9 @@ proptest! {
         let bytes: Vec<u8> = append_checksum(bytes);
         prop_assert!(PartIndex::decode(&bytes, 0).is_none_or(|index| index.starts.len() == index.entries.len()));
         let part = [&(bytes.len() as u32).to_be_bytes()[..], &bytes].concat();
+        prop_assert!(summary::decode_list(&part).is_none_or(|spans| spans.iter().all(|span| span.count > 0)));
+        let is_consistent = |it: summary::Summary| it.lite_topics.iter().all(|entry| entry.last_part < it.parts.len());
+        prop_assert!(summary::Summary::decode(&part).is_none_or(is_consistent));
         prop_assert!(Header::decode(&part).is_none_or(|header| header.index.start == part.len()));
     }
 }

@@ -6,6 +6,7 @@ mod kept;
 mod lanes;
 mod light;
 mod preallocation;
+mod summaries;
 mod timer;
 
 mod index;

@@ -32,6 +32,7 @@ impl World {
             (StoreRequest::Load { miss: CacheMiss::Kept(load), .. }, broker) => match load.purpose {
                 Purpose::Transfer(_) => self.cover("kept records copied to a replica"),
                 Purpose::Verify => {}
+                Purpose::Runs(_) => self.cover("kept runs loaded from a summary"),
                 _ if broker.is_some_and(|broker| self.oracle.must_keep(broker, &topic_name(0), u64::MAX)) => {
                     self.cover("kept history checked");
                 }

@@ -439,7 +439,7 @@ impl Space<'_> {
     }
 
     fn logged_bytes(&self, topic: &str, range: Range<LogPos>) -> u64 {
-        (self.topic_bytes)(topic, range).unwrap_or(0)
+        if range.is_empty() { 0 } else { (self.topic_bytes)(topic, range).unwrap_or(0) }
     }
 
     fn kept_bytes(&self, topic: &str, floor: LogPos) -> u64 {

@@ -341,9 +341,11 @@ fn read_kept(bytes: &[u8]) {
     serve_part(id, &header, bytes);
     let checked: Vec<u8> = skylark_store::chunks::append_checksum(bytes.to_vec());
     sink(kept::part::PartIndex::decode(&checked, 0));
-    if let Some(header) = kept::Header::decode(&[&(checked.len() as u32).to_be_bytes()[..], &checked].concat()) {
+    let block = [&(checked.len() as u32).to_be_bytes()[..], &checked].concat();
+    if let Some(header) = kept::Header::decode(&block) {
         serve_part(id, &header, bytes);
     }
+    sink(kept::summary::Summary::decode(&block));
 }
 
 /// Adds a part to a store, reads the first record of each run as a broker without replicas does, and removes the part.
