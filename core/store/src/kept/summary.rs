@@ -33,7 +33,7 @@ pub struct Summary {
     pub(crate) lite_topics: Vec<LiteTopicEntry>,
 }
 
-/// What the parts of a summary have of one lite topic.
+/// The extent of one lite topic in the parts of a summary.
 #[derive(Debug)]
 pub(crate) struct LiteTopicEntry {
     /// One run from the first offset to the last. Its slot is the position of the list in the file.
@@ -125,7 +125,7 @@ pub struct SummaryBuilder {
     ids: Vec<PartId>,
     parts: Vec<u8>,
     lite_topics: Queues,
-    /// What the runs do not tell about each of `lite_topics`.
+    /// The creation and the last record of each of `lite_topics`.
     details: Vec<Details>,
     run_count: usize,
 }

@@ -192,7 +192,8 @@ fn a_summary_whose_newest_part_is_gone_is_not_used() {
     let last = summary_files(&dir).pop().expect("a summary");
     let bytes = fs::read(&last).expect("read");
     let mut reader = Reader::open(&dir);
-    [6, 5].into_iter().for_each(|number| reader.delete(number));
+    reader.delete(6);
+    reader.delete(5);
     reader.assert_has_parts(0..5);
     drop(reader);
     // An earlier release leaves the file.
