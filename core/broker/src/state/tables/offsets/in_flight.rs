@@ -64,11 +64,16 @@ impl InFlightMessage {
 
     /// Adds this message, which is at `offset`, to a list of ranges in ascending order.
     pub(super) fn add_to(&self, ranges: &mut Vec<InFlightRange>, offset: i64, now: Now) {
+        // An expired message must also be expired for a reader whose clock is behind.
+        let visible_at = match self.expires_at.ms_since(now.mono) {
+            0 => self.popped_at.0,
+            remaining_ms => now.wall.0.saturating_add(remaining_ms as i64),
+        };
         let range = InFlightRange {
             first: offset,
             count: 1,
             popped_at: self.popped_at,
-            visible_at: now.wall.0.saturating_add(self.expires_at.ms_since(now.mono) as i64),
+            visible_at,
             redeliveries: self.redeliveries,
         };
         match ranges.last_mut() {
@@ -725,5 +730,20 @@ mod tests {
         assert_eq!(all.expired(first, 9).0, [entry(5), entry(9)]);
         assert_eq!(all.expired(first, 1).0, [entry(5)]);
         assert_eq!((all.in_flight_count(), restore(7).in_flight_count(), restore(0).in_flight_count()), (3, 2, 0));
+    }
+
+    #[test]
+    fn expired_message_stays_expired_for_a_clock_that_is_behind() {
+        let message = InFlightMessage {
+            popped_at: NOW.wall,
+            expires_at: NOW.mono,
+            redeliveries: 0,
+            is_suspended: false,
+            failure: None,
+        };
+        let mut ranges = Vec::new();
+        message.add_to(&mut ranges, 7, Now { mono: NOW.mono.plus_ms(1), wall: NOW.wall + 130_000 });
+        let later = Now { mono: NOW.mono.plus_ms(5000), wall: NOW.wall + 5000 };
+        assert_eq!(InFlightMessage::from_range(&ranges[0], later).expires_at, later.mono);
     }
 }
